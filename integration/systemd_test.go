@@ -13,7 +13,10 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
-const unitFile = "../deploy/pharos.service"
+const (
+	unitFile   = "../deploy/pharos.service"
+	secondNode = "../deploy/drop-ins/pharos-replicate/10-second-node.conf"
+)
 
 // analyze returns the output of systemd-analyze, which needs no running systemd. A warning fails the test: systemd ignores
 // a misspelled setting.
@@ -36,15 +39,26 @@ func TestUnitIsSandboxed(t *testing.T) {
 	if err != nil || len(dropIns) == 0 {
 		t.Fatalf("found no drop-ins: %v", err)
 	}
-	for _, dropIn := range append([]string{os.DevNull}, dropIns...) {
+	sets := [][]string{nil}
+	for _, dropIn := range dropIns {
+		sets = append(sets, []string{dropIn})
+		if filepath.Base(filepath.Dir(dropIn)) == "pharos" {
+			sets = append(sets, []string{secondNode, dropIn})
+		}
+	}
+	for _, set := range sets {
 		unit := filepath.Join(t.TempDir(), "pharos-test.service") // the host may have drop-ins for pharos.service
-		for from, to := range map[string]string{unitFile: unit, dropIn: unit + ".d/test.conf"} {
+		files := map[string]string{unitFile: unit}
+		for _, dropIn := range set {
+			files[dropIn] = unit + ".d/" + filepath.Base(dropIn)
+		}
+		for from, to := range files {
 			if out, err := exec.Command("install", "-D", "-m", "644", from, to).CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
 		}
 		out := analyze(t, "security", "--offline=true", "--threshold=30", unit) // it fails above 3.0
-		t.Logf("with %s: %s", dropIn, regexp.MustCompile(`Overall exposure.*`).FindString(out))
+		t.Logf("with %s: %s", set, regexp.MustCompile(`Overall exposure.*`).FindString(out))
 	}
 }
 

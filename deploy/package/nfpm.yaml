@@ -32,10 +32,13 @@ rpm:
     post: [/usr/sbin/useradd, /usr/sbin/groupadd, coreutils]
 
 # All files belong to root, so none needs the user pharos while it is unpacked.
-# /var/lib/pharos is no part of the package: postinstall creates it, and only a purge deletes it.
+# The data folders are no part of the package: postinstall creates them, and only a purge deletes them.
 contents:
   - {src: "${ARCH}/pharos", dst: /usr/bin/pharos, expand: true}
   - {src: share/deploy/pharos.service, dst: /usr/lib/systemd/system/pharos.service}
+  # The second unit has the same file, and so the same sandbox. A link would only be another name of the first.
+  - {src: share/deploy/pharos.service, dst: /usr/lib/systemd/system/pharos-replicate.service}
+  - {src: share/deploy/drop-ins/pharos-replicate, dst: /usr/lib/systemd/system/pharos-replicate.service.d, type: tree}
 
   - {dst: /etc/pharos, type: dir}
   - {src: package/pharos.yaml, dst: /etc/pharos/pharos.yaml, type: config|noreplace}

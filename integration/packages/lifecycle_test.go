@@ -24,7 +24,7 @@ cat >/usr/bin/systemctl <<'END'
 echo "$*" >>/run/calls
 case "$*" in
 *enable* | *disable*) exec systemctl.real --root=/ "$@" ;;
-"stop pharos.service") [ ! -e /run/node.pid ] || { kill "$(cat /run/node.pid)"; rm /run/node.pid; } ;;
+"stop pharos.service "*) [ ! -e /run/node.pid ] || { kill "$(cat /run/node.pid)"; rm /run/node.pid; } ;;
 esac
 END
 chmod 755 /usr/bin/systemctl`
@@ -76,7 +76,7 @@ func TestWithoutSystemd(t *testing.T) {
 	r := newRoot(t)
 	r.run("rm /usr/bin/systemctl")
 	r.expectLine(formats[0].install, installed)
-	r.run(formats[0].purge + "; test ! -e /var/lib/pharos; test ! -e /etc/pharos")
+	r.run(formats[0].purge + "; test ! -e /var/lib/pharos; test ! -e /var/lib/pharos-replicate; test ! -e /etc/pharos")
 }
 
 func TestPurgeKeepsAMountedStore(t *testing.T) {
@@ -89,14 +89,16 @@ func TestPurgeKeepsAMountedStore(t *testing.T) {
 
 func checkContent(r *root, f format) {
 	r.expect("getent passwd pharos | cut -d: -f6,7; id -Gn pharos; test $(id -u pharos) -lt 1000", "/var/lib/pharos:/usr/sbin/nologin\npharos")
-	r.expect("stat -c '%a %U:%G %n' /usr/bin/pharos /etc/pharos /etc/pharos/* /etc/default/pharos /var/lib/pharos", `755 root:root /usr/bin/pharos
+	r.expect("stat -c '%a %U:%G %n' /usr/bin/pharos /etc/pharos /etc/pharos/* /etc/default/pharos /var/lib/pharos*", `755 root:root /usr/bin/pharos
 755 root:root /etc/pharos
 644 root:root /etc/pharos/example.com.zone
 644 root:root /etc/pharos/pharos.yaml
 644 root:root /etc/default/pharos
-750 pharos:pharos /var/lib/pharos`)
+750 pharos:pharos /var/lib/pharos
+750 pharos:pharos /var/lib/pharos-replicate`)
 	r.expect("find /usr/share/pharos ! -user root -o ! -perm 644 ! -perm 755", "")
-	r.expect("systemd-analyze verify /usr/lib/systemd/system/pharos.service", "")
+	r.expect("systemd-analyze verify /usr/lib/systemd/system/pharos{,-replicate}.service", "")
+	r.expect("cd /usr/lib/systemd/system; cmp pharos{,-replicate}.service; grep -h ^MemoryMax pharos-replicate.service.d/*", "MemoryMax=50%")
 	r.run(`cd /usr/share
 		ls bash-completion/completions/pharos fish/vendor_completions.d/pharos.fish zsh/` + f.zsh + `/_pharos doc/pharos/{CHANGELOG.md,examples/failover}
 		man -w pharos pharos-status
@@ -110,7 +112,8 @@ func checkContent(r *root, f format) {
 	r.expect("sudo -u pharos pharos check 2>&1 | grep -v ^sudo:", "/etc/pharos/pharos.yaml is valid: 1 site, 0 services, 1 zone, 0 health checks.")
 	r.expect(`cp -r /etc/pharos /tmp; cd /tmp/pharos; sed -i -E 's/^#(services|  [^ ]|    +[a-z]+:|      -)/\1/' pharos.yaml; sed -i /^www/d example.com.zone
 		pharos check pharos.yaml | grep -o '1 service'`, "1 service")
-	r.expect(`perl -e 'do "/etc/needrestart/conf.d/pharos.conf"; print map { $nrconf{override_rc}{$_} } grep { "pharos.service" =~ $_ } keys %{$nrconf{override_rc}}'`, "0")
+	r.expect(`perl -e 'do "/etc/needrestart/conf.d/pharos.conf"; for $unit ("pharos", "pharos-replicate") {
+		print map { $nrconf{override_rc}{$_} } grep { "$unit.service" =~ $_ } keys %{$nrconf{override_rc}} }'`, "00")
 }
 
 // startNode runs the command of the unit with its user and capabilities, beside the ports of systemd-resolved.
@@ -126,7 +129,7 @@ func startNode(r *root) *host.Process {
 	}
 	r.t.Cleanup(func() { _ = udp.Close() })
 
-	r.run("systemctl enable pharos; rm /run/calls")
+	r.run("systemctl enable pharos pharos-replicate; rm /run/calls")
 	node := testkit.Start(r.t, r.net, exec.Command("unshare", r.command(`echo $$ >/run/node.pid
 		exec setpriv --reuid pharos --regid pharos --init-groups --inh-caps +net_bind_service --ambient-caps +net_bind_service \
 			$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/pharos.service)`)...), testkit.NewLog(r.t, "node"))
@@ -159,7 +162,7 @@ func checkRemoval(r *root, f format, node *host.Process) {
 	const key = "stat -c '%a %U' /var/lib/pharos/node.key; cat /var/lib/pharos/node.key"
 	before := r.run("[ -e /var/lib/pharos/node.key ] || pharos cluster key new >/dev/null; " + key)
 	r.run("touch /etc/pharos/recovery.key; " + f.remove)
-	r.expect(calls, "stop pharos.service\n--no-reload disable pharos.service\ndaemon-reload")
+	r.expect(calls, "stop pharos.service pharos-replicate.service\n--no-reload disable pharos.service pharos-replicate.service\ndaemon-reload")
 	testkit.Eventually(r.t, testkit.Gone(node.PID))
 	r.expect("find /usr /etc/systemd -name '*pharos*'", "")
 	r.expect(key, before)
@@ -168,7 +171,7 @@ func checkRemoval(r *root, f format, node *host.Process) {
 	r.expectLine(f.upgrade, installed) // the version that was removed
 	r.expect(key, before)
 	if f.purge != "" {
-		r.run(f.purge + "; test ! -e /var/lib/pharos")
+		r.run(f.purge + "; test ! -e /var/lib/pharos; test ! -e /var/lib/pharos-replicate")
 		// The key of the backups may be the only copy.
 		r.expect("ls /etc/pharos", "recovery.key")
 	}
