@@ -179,9 +179,11 @@ func questionFiles(dir string, w workload) []load {
 // perfResult is what one run of dnsperf reported.
 type perfResult struct {
 	completed int
+	lost      int
 	seconds   float64
 	rate      float64
-	p99       float64 // seconds; only of a run with -v
+	p99       float64   // seconds; only of a run with -v
+	latencies []float64 // the same
 }
 
 var (
@@ -207,22 +209,21 @@ func dnsperf(ctx context.Context, o options, s *server, l load, args ...string) 
 		}
 		return must(strconv.ParseFloat(string(m[1]), 64))
 	}
-	r := perfResult{completed: int(number(completedRE)), seconds: number(secondsRE), rate: number(rateRE)}
-	if lost := number(lostRE); lost > 0.001*float64(r.completed) {
-		fmt.Printf("  (%s lost %.0f of %d queries)\n", s.name, lost, r.completed)
+	r := perfResult{completed: int(number(completedRE)), lost: int(number(lostRE)), seconds: number(secondsRE), rate: number(rateRE)}
+	if r.lost > r.completed/1000 {
+		fmt.Printf("  (%s lost %d of %d queries)\n", s.name, r.lost, r.completed)
 	}
 	if r.completed == 0 {
 		check(fmt.Errorf("%s answered nothing", s.name))
 	}
-	var latencies []float64
 	for line := range strings.Lines(string(out)) {
 		if f := strings.Fields(line); len(f) == 5 && f[0] == ">" {
 			if v, err := strconv.ParseFloat(f[4], 64); err == nil {
-				latencies = append(latencies, v)
+				r.latencies = append(r.latencies, v)
 			}
 		}
 	}
-	r.p99 = percentile(latencies, 99)
+	r.p99 = percentile(r.latencies, 99)
 	return r
 }
 

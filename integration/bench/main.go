@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|sizes|as-of|restore|wal|viewers|databases
+const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replication|files|folders|recovery|sizes|beside|as-of|restore|wal|viewers|databases
 
   dns     server CPU a query and p99 latency of knotd, nsd, gdnsd and pharos
   rate-limit  CPU a query below the rate limit, beside pharos without it and knotd with mod-rrl (as root)
@@ -25,6 +25,7 @@ const usage = `usage: bench [flags] dns|rate-limit|flood|zones|reload|replicatio
   folders  time of a copy to the folder of another node over 40 ms, beside rsync over SSH (as root)
   recovery  time, CPU and memory of backups and restores of an image beside restic, on versitygw
   sizes   the same of a folder with many files, or with -objects 1 of a large image; one program after the other
+  beside  lost queries and p99 of a node during the backup of one folder by a second node (as root)
   as-of   time of a restore after an attack, beside kopia with PointInTime and a normal restore
   restore  time from pharos failover to the first write of a restored PostgreSQL, beside pgBackRest and a drill (as root)
   wal     RPO at 50 MB/s of WAL over 40 ms, and its restore beside pgBackRest (as root)
@@ -65,11 +66,11 @@ func main() {
 	flag.IntVar(&o.records, "records", 1_000_000, "zones: records of the large zone")
 	flag.IntVar(&o.zones, "zones", 10_000, "zones: number of small zones")
 	flag.BoolVar(&o.trace, "trace", false, "zones, reload: tell from a trace of the scheduler (perf, root) what of the worst answer was spent behind other programs")
-	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders, sizes: number of objects")
-	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders, sizes: bytes of an object; recovery: of the image; restore: of the database; wal: of the log")
+	flag.IntVar(&o.objects, "objects", 20_000, "replication, files, folders, sizes, beside: number of objects")
+	flag.Int64Var(&o.size, "size", 10_000, "replication, files, folders, sizes, beside: bytes of an object; recovery: of the image; restore: of the database; wal: of the log")
 	flag.Int64Var(&o.large, "large", 1<<30, "folders: bytes of the large file")
 	flag.BoolVar(&o.unchanged, "unchanged", false, "replication: only compare unchanged objects, most of which are hard links")
-	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery: folder for the data (default: that of temporary files)")
+	flag.StringVar(&o.dir, "dir", "", "replication, files, recovery, beside: folder for the data (default: that of temporary files)")
 	flag.StringVar(&o.tree, "tree", "", "recovery: a copy of these folders instead of an image, comma-separated")
 	only := flag.String("only", "", "take only these servers, comma-separated")
 	flag.Usage = func() { fmt.Fprint(os.Stderr, usage); flag.PrintDefaults() }
@@ -114,6 +115,8 @@ func main() {
 		check(emulate(ctx))
 	case "recovery":
 		benchRecovery(ctx, o)
+	case "beside":
+		benchBeside(ctx, o)
 	case "as-of":
 		benchAsOf(ctx, o)
 	case "as-of-once": // a process of benchAsOf

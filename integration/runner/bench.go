@@ -24,6 +24,7 @@ var comparisons = []string{
 	"-objects 1000000 -size 100 files",
 	"-rounds 3 folders", // needs 9 GB
 	"-rounds 3 -size 1073741824 recovery",
+	"-rounds 1 -objects 1000000 -size 100 beside", // needs 5 GB
 	"-rounds 5 -size 536870912 as-of",
 	"-rounds 1 -tree /usr,/etc recovery",
 	"-rounds 3 -size 1073741824 restore", // needs 6 GB
