@@ -48,8 +48,8 @@ func TestTutorial(t *testing.T) {
 	r.checkOrders(t)
 	for _, s := range r.sites {
 		files := slices.DeleteFunc(r.filesWith(s, r.secrets(s)...), func(f string) bool { return slices.Contains(secretsOfDebian, f) })
-		if len(files) != 6 {
-			t.Errorf("%s: found secrets in %q, expected the six files that the page names", s.name, files)
+		if expected := map[string]int{"city-a": 7, "city-b": 7, "remote": 8}[s.name]; len(files) != expected {
+			t.Errorf("%s: found secrets in %q, expected the %d files that the page names", s.name, files, expected)
 		}
 	}
 }
@@ -68,6 +68,8 @@ for package in "${@:3}"; do
       install -D -m 644 -t /etc/pharos deploy/package/{pharos.yaml,example.com.zone}
       install -m 644 deploy/package/default /etc/default/pharos
       install -m 644 deploy/pharos.service /etc/systemd/system/
+      install -m 644 deploy/pharos.service /etc/systemd/system/pharos-replicate.service
+      cp -r deploy/drop-ins/pharos-replicate /etc/systemd/system/pharos-replicate.service.d
       sh deploy/package/postinstall configure ;;
     *) command -v "$package" ;;
   esac
@@ -219,7 +221,8 @@ func (r *reader) checkOrders(t *testing.T) {
 
 // secrets returns the passwords and the keys of a node, and the mark of other private keys.
 func (r *reader) secrets(s *site) []string {
-	out, err := run(s.edge, `sed -n s/^DATABASE_PASSWORD=//p /etc/default/shop; cat /etc/pharos/gossip.keys /var/lib/pharos/node.key
+	out, err := run(s.edge, `sed -n s/^DATABASE_PASSWORD=//p /etc/default/shop; cat /etc/pharos/gossip.keys /var/lib/pharos*/node.key
+		grep ^AGE /etc/pharos/recovery.key
 		awk '/^(monitor|admin|backup|replication) / {print $3}' /etc/pharos/shopdb.credentials; cut -d: -f5 ~postgres/.pgpass`)
 	r.must(err)
 	return append(strings.Fields(out), privateKey)
