@@ -88,6 +88,7 @@ var mayImport = map[string][]string{
 	"integration/faults":    {},
 	"integration/links":     {},
 	"integration/packages":  {},
+	"integration/systemd":   {"integration/testkit"},
 	"integration/cloud":     {},
 	"integration/recovery":  {},
 	"integration/stories":   {},
