@@ -14,6 +14,9 @@ nodes:                            # replace each key by the output of: pharos cl
   edge-a1: {site: city-a, address: 10.1.0.5, roles: [dns, probe, bgp, replicate, plan], public_key: "ed25519:11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="}
   edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, bgp, replicate, plan], public_key: "ed25519:PUAXw+hDiVqStwqnTRt+vJyYLM8uxJaMwM1V8Sr0Zgw="}
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan], public_key: "ed25519:/FHNjmIYoaONpH7QAjDwWAgW7RO6MwOsXeuRFUiQgCU="}
+  # Second nodes on the edge hosts (pharos-replicate.service): a large backup or drill can't end DNS.
+  backup-a1: {site: city-a, address: 10.1.0.5, port: 7947, roles: [replicate], public_key: "ed25519:38lCXk+Wj38MKfAlnPX5rtaFHCu0rYv7hgz+4KskgpI="}
+  backup-r1: {site: remote, address: 10.9.0.5, port: 7947, roles: [replicate], public_key: "ed25519:Dx0SdKlDuRQViJFS6JPYDpMnWh/AtlgxtLTNnVgLrvU="}
 
 cluster: {name: shop, keys_file: gossip.keys}
 
@@ -71,10 +74,10 @@ encryption: {key_file: recovery.key}
 
 datasets:
   uploads: {from: files-a/uploads/, to: [files-b, files-r], incremental: 10s, rpo: 1m}
-  uploads-backup: {from: {node: edge-a1, path: /srv/s3/shop/uploads}, to: vault, incremental: hourly, rpo: 2h}
+  uploads-backup: {from: {node: backup-a1, path: /srv/s3/shop/uploads}, to: vault, incremental: hourly, rpo: 2h}
   shopdb: {from: {database: shopdb}, to: vault, incremental: daily, retention: {daily: 15, monthly: 12, log: 14d}, rpo: 10s}
 
 plans:
   to-remote: {from: [city-a, city-b], to: remote, services: [shop], rto: 15m,
     # pharos drill to-remote. Add "schedule: weekly" after it has passed.
-    drill: {node: edge-r1, dir: /srv/drills, start: [/etc/pharos/start-shop, "{dir}"], queries: {shopdb: "SELECT count(*) > 0 FROM orders WHERE id > 0"}}}
+    drill: {node: backup-r1, dir: /srv/drills, start: [/etc/pharos/start-shop, "{dir}"], queries: {shopdb: "SELECT count(*) > 0 FROM orders WHERE id > 0"}}}

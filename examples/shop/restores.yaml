@@ -6,14 +6,14 @@ nodes:                            # on the database hosts; replace the keys as i
 
 datasets:
   uploads-backup:
-    from: {node: edge-a1, path: /srv/s3/shop/uploads}
+    from: {node: backup-a1, path: /srv/s3/shop/uploads}
     to: vault
     incremental: 10s
     retention: {last: 360, hourly: 24, daily: 14}
     rpo: 1m
     restore:                      # no stop, start or hook: the shop writes no file while the database is fenced
-      - {node: edge-a1, path: /srv/s3/shop/uploads}
-      - {node: edge-r1, path: /srv/s3/shop/uploads}
+      - {node: backup-a1, path: /srv/s3/shop/uploads}
+      - {node: backup-r1, path: /srv/s3/shop/uploads}
 
 plans:
   to-remote: {from: [city-a], to: remote, services: [shop], datasets: [uploads-backup, shopdb], rto: 1h, rollback_after: 30m}

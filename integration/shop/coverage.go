@@ -28,5 +28,5 @@ func (d *deployment) keepCoverage(m *lab.Machine) {
 	}
 	_, err := run(m, `echo "GOCOVERDIR=$GOCOVERDIR" >>/etc/environment; echo 'Defaults env_keep += GOCOVERDIR' >/etc/sudoers.d/coverage`)
 	d.must(err)
-	d.t.Cleanup(func() { _, _ = run(m, "timeout 10 systemctl stop pharos") }) // a failed night can leave it frozen
+	d.t.Cleanup(func() { _, _ = run(m, "timeout 10 systemctl stop pharos pharos-replicate") }) // a failed night can leave it frozen
 }

@@ -62,6 +62,15 @@ type site struct {
 	edge, database    *lab.Machine // see examples/shop/README.md
 	router            *lab.Machine // nil at remote
 	restorer          string       // the node on the database host; "" if there is none
+	second            string       // the second node on the edge host; "" if there is none
+}
+
+// nodeUnits returns the units of the nodes on the edge host.
+func (s *site) nodeUnits() string {
+	if s.second == "" {
+		return "pharos"
+	}
+	return "pharos pharos-replicate"
 }
 
 // webhook is the address in the configuration of the example.
@@ -101,6 +110,9 @@ func (d *deployment) addSite(spec lab.SiteSpec) {
 	at, node := d.lab.Site(spec.Name), spec.Nodes[0].Name
 	letter := node[len("edge-") : len(node)-1]
 	s := &site{name: spec.Name, node: node, store: "files-" + letter, number: spec.Number, address: netip.MustParseAddr(spec.Public)}
+	if second := "backup-" + letter + "1"; strings.Contains(d.readme, second) {
+		s.second = second
+	}
 	s.edge, s.database = at.AddMachine(node, 5), at.AddMachine("db-"+letter, 20)
 	if spec.Role == "production" {
 		s.router = at.AddCoreMachine("core-" + letter)
@@ -134,6 +146,9 @@ func (d *deployment) awaitNodes(sites ...*site) {
 	d.t.Helper()
 	for _, s := range sites {
 		testkit.Eventually(d.t, func() error { return testkit.Ready(s.socket()) })
+		if s.second != "" {
+			testkit.Eventually(d.t, func() error { return testkit.Ready(testkit.Socket(s.edge.Path(secondFolder))) })
+		}
 	}
 }
 
@@ -205,6 +220,9 @@ func (d *deployment) installEdges() error {
 		var key string
 		key, err = d.installEdge(s)
 		config = withKey(config, s.node, key)
+		if _, second, _ := strings.Cut(key, "ed25519:"); s.second != "" {
+			config = withKey(config, s.second, second)
+		}
 	}
 	// The setup of the database reads the file meanwhile.
 	return errors.Join(err, os.WriteFile(file+".new", config, 0o644), os.Rename(file+".new", file))
@@ -222,13 +240,15 @@ func (d *deployment) installPharos(volatile bool) string {
 		id pharos || useradd --system --user-group --home-dir /var/lib/pharos --shell /usr/sbin/nologin pharos
 		mkdir -p /var/lib/pharos /etc/pharos
 		` + newDisk(nodeDisk, volatile) + `
-		install -d -m 750 -o pharos -g pharos /var/lib/pharos
+		install -d -m 750 -o pharos -g pharos /var/lib/pharos ` + secondFolder + `
 		install -m 644 ` + d.lab.Dir() + `/deploy/pharos.service /etc/systemd/system/
+		install -m 644 /etc/systemd/system/pharos{,-replicate}.service
+		install -D -m 644 -t /etc/systemd/system/pharos-replicate.service.d ` + d.lab.Dir() + `/deploy/drop-ins/pharos-replicate/*
 		`
 }
 
 // installEdge installs Pharos and the application, whose store has a disk of its own. It returns the
-// line with the node's public key.
+// lines with the public keys of its nodes.
 func (d *deployment) installEdge(s *site) (key string, err error) {
 	_, err = run(s.edge, d.installPharos(d.volatile)+newDisk("/srv", false))
 	if err == nil && unix.Setxattr(s.edge.Path("/srv"), "user.test", nil, 0) != nil { // tmpfs before Linux 6.6
@@ -366,6 +386,9 @@ func (d *deployment) logs() map[string]testkit.Log {
 	all := map[string]testkit.Log{}
 	for _, s := range d.sites {
 		all[s.node] = testkit.Log(s.edge.Path("/var/log/pharos.log"))
+		if s.second != "" {
+			all[s.second] = testkit.Log(s.edge.Path("/var/log/pharos-replicate.log"))
+		}
 		if s.store != "" {
 			all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
 		}

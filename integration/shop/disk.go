@@ -14,6 +14,7 @@ import (
 // The folders with the disks of a node and of a database server.
 const (
 	nodeDisk     = "/var/lib/pharos"
+	secondFolder = "/var/lib/pharos-replicate" // of the second node; it is on the disk of the system
 	databaseDisk = "/var/lib"
 )
 

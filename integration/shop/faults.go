@@ -26,7 +26,7 @@ func (d *deployment) part(s *site, name string) (part, error) {
 	}
 	switch name {
 	case "node":
-		return onDisk(s.edge, "pharos", "pharos", nodeDisk), nil
+		return onDisk(s.edge, s.nodeUnits(), "pharos", nodeDisk), nil
 	case "database":
 		return onDisk(s.database, d.engine.name, d.engine.process, databaseDisk), nil
 	case "store":
@@ -85,7 +85,7 @@ func (f *faults) powerOn(sites []*site) error {
 		if s.router != nil {
 			_, err = run(s.router, "systemctl start bird")
 		}
-		_, failed := run(s.edge, "systemctl start versitygw shop haproxy pharos")
+		_, failed := run(s.edge, "systemctl start versitygw shop haproxy "+s.nodeUnits())
 		f.startDatabase(s.database)
 		if s.restorer != "" && failed == nil {
 			_, failed = run(s.database, "systemctl start pharos")

@@ -99,7 +99,7 @@ func (n *night) checkIntact(s *site) error {
 
 // destroy leaves the hosts as a new installation with the former configuration and keys would.
 func (n *night) destroy(sites []*site) error {
-	const forget = "if [ -d /var/lib/pharos ]; then find /var/lib/pharos -mindepth 1 -maxdepth 1 ! -name node.key ! -name .ssh -exec rm -r {} +; fi\n"
+	const forget = "if [ -d /var/lib/pharos ]; then find /var/lib/pharos* -mindepth 1 -maxdepth 1 ! -name node.key ! -name .ssh -exec rm -r {} +; fi\n"
 	return errors.Join(n.faults.powerOff(sites), n.forSites(sites, func(s *site) error {
 		_, edge := run(s.edge, forget+"find "+uploads+" -mindepth 1 -delete")
 		_, database := run(s.database, forget+"rm -rf "+n.engine.data+" /var/lib/mysql/")
@@ -218,7 +218,7 @@ func (n *night) killNode(m *lab.Machine, in plan.Step) error {
 	text := fmt.Sprintf("kill the node of %s in step %s", m.Name(), in)
 	n.with(func(r *judge.Record) { r.Steps = append(r.Steps, judge.Step{At: time.Now(), Text: text, Fault: true}) })
 	err := m.Signal("pharos", syscall.SIGKILL)
-	_, failed := run(m, "systemctl start pharos")
+	_, failed := run(m, "systemctl start pharos; if [ -e /etc/default/pharos-replicate ]; then systemctl start pharos-replicate; fi")
 	return errors.Join(err, failed)
 }
 

@@ -43,7 +43,7 @@ var basicSteps = []step{
 	{"fill", "SITE PART", "its disk is full; a balancer can't accept connections", disturbs, atPart((*faults).fill)},
 	{"repair", "SITE PART", "it works again", changes, atPart((*faults).repairPart)},
 	{"restart", "SITE", "stop its node, and wait until it has started again", disturbs, atSite(func(n *night, s *site) error {
-		_, err := run(s.edge, "systemctl restart pharos")
+		_, err := run(s.edge, "systemctl restart "+s.nodeUnits())
 		n.awaitNodes(s)
 		return err
 	})},
@@ -82,6 +82,9 @@ var basicSteps = []step{
 		var all errgroup.Group
 		for _, s := range n.sites {
 			all.Go(func() error { return n.runCommand([]string{s.name, "pharos reload"}) })
+			if s.second != "" {
+				all.Go(func() error { return n.runCommand([]string{s.name, "pharos reload --data-dir " + secondFolder}) })
+			}
 		}
 		return all.Wait()
 	}},
