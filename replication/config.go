@@ -30,6 +30,7 @@ type Config struct {
 type Node struct {
 	Name, Site string
 	Address    netip.AddrPort // on which it serves its directories; invalid if it has none
+	DNS        bool           // it has that role too
 }
 
 // Dataset is a set of objects that is copied to other stores.

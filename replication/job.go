@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -200,12 +201,18 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 	})
 }
 
-// delay returns store.Lease.Delay: the nodes at the site of the current source have priority.
+// delay returns store.Lease.Delay: the nodes at the site of the current source have priority. For recovery points, which
+// need much memory, so do the nodes that answer no DNS.
 func (j *job) delay() time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if from, _, _ := j.ends(j.orders.Direction); from.Site != "" && from.Site != j.cfg.Site {
 		return priorityDelay
+	}
+	answersDNS := slices.ContainsFunc(j.cfg.Nodes, func(n Node) bool { return n.Name == j.cfg.Node && n.DNS })
+	better := func(n Node) bool { return !n.DNS && j.dataset.Eligible(j.target, n.Name, n.Site) }
+	if j.dataset.Points != nil && answersDNS && slices.ContainsFunc(j.cfg.Nodes, better) {
+		return priorityDelay / 2
 	}
 	return 0
 }

@@ -105,3 +105,23 @@ func TestIdleStandbyWithAnOldState(t *testing.T) {
 		t.Errorf("found %s and %s, expected the error of the standby and the time of the owner", s.Condition, s.CompleteTo)
 	}
 }
+
+func TestDNSNodeLeavesBackupsToOthers(t *testing.T) {
+	nodes := []Node{{Name: "edge", DNS: true}, {Name: "backup"}}
+	for _, c := range []struct {
+		node    string
+		dataset Dataset
+		waits   bool
+	}{
+		{"edge", Dataset{Points: &Points{}}, true},
+		{"backup", Dataset{Points: &Points{}}, false},
+		{"edge", Dataset{Points: &Points{}, RunOn: "edge"}, false},
+		{"edge", Dataset{}, false},
+	} {
+		c.dataset.Targets = []Location{{Name: "vault"}}
+		j := newJob(Config{Node: c.node, Nodes: nodes}, c.dataset, c.dataset.Targets[0], slog.New(slog.DiscardHandler))
+		if got := j.delay(); got > 0 != c.waits {
+			t.Errorf("%+v: found the delay %v", c, got)
+		}
+	}
+}

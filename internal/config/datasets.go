@@ -139,7 +139,7 @@ func (r *settingsReader) setReplication(root *yamlNode) {
 			c.Signers[string(n.Name)] = replication.Signer{Key: n.PublicKey, Replicates: n.Roles.Replicate}
 		}
 		if n.Roles.Replicate {
-			c.Nodes = append(c.Nodes, replication.Node{Name: string(n.Name), Site: string(n.Site), Address: n.StoreAddress()})
+			c.Nodes = append(c.Nodes, replication.Node{Name: string(n.Name), Site: string(n.Site), Address: n.StoreAddress(), DNS: n.Roles.DNS})
 		}
 	}
 	c.ServeDirectories()
