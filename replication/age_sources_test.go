@@ -31,6 +31,10 @@ type agedSource interface {
 	checkRestore(ctx context.Context, stored storedPoints, p recovery.Point) error
 }
 
+// advanceClock follows each backup. kopia orders the changes of a recovery point by their times, and a simulated
+// clock stands still during work.
+func advanceClock() { time.Sleep(time.Second) }
+
 // changing is data of which a tenth changes before each backup, with the checksums of its former states.
 type changing struct {
 	random *rand.ChaCha8
@@ -85,6 +89,7 @@ func (s agedFiles) run(ctx context.Context, j *job, r request, p *transfer.Progr
 }
 
 func (s agedFiles) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+	defer advanceClock()
 	s.change()
 	for i, content := range slices.Collect(slices.Chunk(s.data, agedFileSize)) {
 		file := filepath.Join(s.Source.Dir, fmt.Sprintf("%02d/%d", i/10, i%10))
@@ -139,6 +144,7 @@ func (s *agedMachine) Data(offset, length int64, found func(offset, length int64
 }
 
 func (s *agedMachine) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+	defer advanceClock()
 	points, err := r.points.Points(ctx)
 	if err != nil {
 		return recovery.Point{}, err
@@ -184,7 +190,7 @@ type agedDatabase struct {
 	perStream int
 }
 
-const pieceInterval, pieceSize = 10 * time.Minute, 5000
+const pieceInterval, pieceSize = 20 * time.Minute, 5000
 
 func (s agedDatabase) piece(n int) (dblog.Piece, []byte) {
 	from := uint64(n % s.perStream * pieceSize)
@@ -219,6 +225,7 @@ func (s agedDatabase) run(ctx context.Context, j *job, r request, p *transfer.Pr
 }
 
 func (s agedDatabase) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+	defer advanceClock()
 	s.change()
 	piece, _ := s.piece(s.pieceAt(time.Now()))
 	return s.storeBase(ctx, r, &dblog.BaseBackup{Reader: bytes.NewReader(s.data), Position: logPosition(piece.Stream, piece.From), End: piece.To})

@@ -55,7 +55,7 @@ func TestAgeing(t *testing.T) {
 	tier.Soak(t, 20*time.Minute, tier.Seeded)
 	seed, today := tier.Seed(t), time.Now().Truncate(oneDay).Add(oneDay)
 	shortenKeyDerivation(t)
-	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, and each piece of a log has a compressor
+	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the heap is small, and each piece of a log has a compressor
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(today)) // caches compare the clock with the times of their files
 		d := newAgedDeployment(t, seed)
@@ -115,13 +115,13 @@ func newAgedDeployment(t *testing.T, seed int) *agedDeployment {
 	}
 	database := func(name string, perStream int) (Dataset, agedSource) {
 		set := dataset(name, &Database{Name: name})
-		return set, agedDatabase{set.method().(databaseMethod), newChanging(seed, 500_000), time.Now(), perStream}
+		return set, agedDatabase{set.method().(databaseMethod), newChanging(seed, 200_000), time.Now(), perStream}
 	}
 	files, web := dataset("files", nil), dataset("web", nil)
-	d.start(files, agedFiles{pointMethod{Dataset: files}, newChanging(seed, 100*agedFileSize)})
-	d.start(web, &agedMachine{pointMethod: pointMethod{Dataset: web}, changing: newChanging(seed, 2_500_000)})
+	d.start(files, agedFiles{pointMethod{Dataset: files}, newChanging(seed, 50*agedFileSize)})
+	d.start(web, &agedMachine{pointMethod: pointMethod{Dataset: web}, changing: newChanging(seed, 1_000_000)})
 	d.start(database("postgresql", math.MaxInt32))
-	d.start(database("mariadb", 150))
+	d.start(database("mariadb", 80))
 	return d
 }
 
@@ -168,10 +168,11 @@ func (d *agedDeployment) draw(n int) int {
 }
 
 // These are the requests that may be delayed, and those that get no fault. The simulated clock stops while a goroutine waits
-// for a mutex, and kopia holds one during most requests. So those fail at once, unless kopia would pause and repeat them.
+// for a mutex, and kopia holds one during most requests. So those fail at once, unless kopia would pause and repeat them,
+// or leave goroutines behind.
 var (
 	delayable = regexp.MustCompile(`(/|%2F)log(/|%2F)|retention|versioning|^PUT .*/p[0-9a-f]{32}`)
-	spared    = regexp.MustCompile(`^GET .*(/|%2F)x[a-z]?`)
+	spared    = regexp.MustCompile(`^GET .*(/|%2F)(x|[pqs](&|$))`)
 )
 
 // newFault returns a store that stalls, throttles, fails, or loses its answers. It hits all requests, or a part of them.

@@ -23,7 +23,7 @@ func TestServedDirectories(t *testing.T) {
 	} {
 		address := netip.MustParseAddrPort("192.0.2.1:1")
 		cfg := Config{
-			Nodes:   []Node{{"a", "one", address}, {"b", "two", address}, {"c", "one", address}},
+			Nodes:   []Node{{Name: "a", Site: "one", Address: address}, {Name: "b", Site: "two", Address: address}, {Name: "c", Site: "one", Address: address}},
 			Signers: signers("a", "b", "c", "dns"), Stores: map[string]Settings{}, Datasets: []Dataset{c.d},
 		}
 		cfg.ServeDirectories()
