@@ -258,13 +258,12 @@ func (s *storage) PutBlob(ctx context.Context, id blob.ID, data blob.Bytes, o bl
 	if o.DoNotRecreate {
 		w.If = store.Absent
 	}
-	// The HTTP client can still read the body after the request, when kopia uses its buffer again.
-	body := bytes.NewBuffer(make([]byte, 0, data.Length()))
-	if _, err := data.WriteTo(body); err != nil {
+	sum, body := md5.New(), data.Reader() // no store reads it after its request, when kopia uses the buffer again
+	defer func() { _ = body.Close() }()
+	if _, err := data.WriteTo(sum); err != nil {
 		return err
 	}
-	sum := md5.Sum(body.Bytes())
-	w.MD5, w.Body = sum[:], bytes.NewReader(body.Bytes())
+	w.MD5, w.Body = sum.Sum(nil), body
 	written, err := s.store.Put(ctx, w)
 	if errors.Is(err, store.ErrChanged) {
 		return errors.Join(blob.ErrBlobAlreadyExists, err)
