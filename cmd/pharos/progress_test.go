@@ -51,7 +51,7 @@ func TestDatabaseProgress(t *testing.T) {
 	b.progress.Next.Store(first)
 	first.DoneBytes.Add(3e9)
 	b.draw(first.Started.Add(time.Minute))
-	expect(erase + "[" + strings.Repeat("#", 12) + strings.Repeat(".", 12) + "] " + base + "  3 GB of 6 GB, 50 MB/s, 1m")
+	expect(erase + "[" + strings.Repeat("#", 12) + strings.Repeat(".", 12) + "] " + base + "  3 GB of 6 GB, 50 MB/s, 1m left")
 	first.DoneBytes.Add(3e9)
 	first.Next.Store(second)
 	second.DoneBytes.Add(1e9)
