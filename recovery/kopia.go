@@ -137,8 +137,10 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 		folder, err = os.MkdirTemp("", "pharos-recovery-")
 	} else {
 		config.Caching = &content.CachingOptions{
-			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 30,
-			ContentCacheSizeLimitBytes: 64 << 20, MetadataCacheSizeLimitBytes: 1 << 30, // the sizes alone spare all recent entries
+			// An entry stays until it was not used for its age, or until the limit is reached. With larger sizes, the
+			// copies of deleted objects would pile up.
+			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 20,
+			ContentCacheSizeLimitBytes: 64 << 20, MetadataCacheSizeLimitBytes: 1 << 30, MinMetadataSweepAge: 8 * 24 * 3600,
 		}
 		err = os.MkdirAll(folder, 0o700)
 	}
