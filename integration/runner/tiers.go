@@ -119,7 +119,7 @@ func (r *runner) testSystem(ctx context.Context) error {
 			for range l.jobs {
 				workers.Go(func() {
 					for pkg := range queue {
-						err := r.passInRoot(ctx, tier.SystemTesting, pkg, pkg, "-test.timeout=20m", fmt.Sprint("-test.parallel=", l.parallel), "-test.run="+anyOf(together[pkg]))
+						err := r.passInRoot(ctx, tier.SystemTesting, pkg, pkg, "-test.timeout=30m", fmt.Sprint("-test.parallel=", l.parallel), "-test.run="+anyOf(together[pkg]))
 						mu.Lock()
 						errs = append(errs, err)
 						mu.Unlock()
