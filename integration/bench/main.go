@@ -55,8 +55,7 @@ type options struct {
 // peer reports whether a server takes part in this run.
 func (o options) peer(name string) bool { return len(o.only) == 0 || o.only[name] }
 
-func main() {
-	var o options
+func parseOptions() (o options) {
 	flag.IntVar(&o.rounds, "rounds", 5, "rounds; figures are medians over them")
 	flag.IntVar(&o.seconds, "seconds", 4, "seconds of load a round, server and workload")
 	flag.StringVar(&o.pharos, "pharos", "bin/pharos", "the binary to measure")
@@ -81,7 +80,11 @@ func main() {
 			o.only[name] = true
 		}
 	}
+	return o
+}
 
+func main() {
+	o := parseOptions()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	defer func() {
