@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// fewestHoles is the size in bytes of the holes that QEMU reads in the time of a start of its own.
+	// fewestHoles is in bytes. Reading fewer holes is faster than starting QEMU to mark them.
 	fewestHoles = 1 << 30
 	// longestWrite is in bytes. qemu-io rejects 2 GiB.
 	longestWrite = 1 << 30

@@ -137,8 +137,8 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 		folder, err = os.MkdirTemp("", "pharos-recovery-")
 	} else {
 		config.Caching = &content.CachingOptions{
-			// An entry stays until it was not used for its age, or until the limit is reached. With larger sizes, the
-			// copies of deleted objects would pile up.
+			// The small sizes make kopia drop each entry that is unused for the sweep age, such as the copy of a
+			// deleted object. The limits also apply to entries in use.
 			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 20,
 			ContentCacheSizeLimitBytes: 64 << 20, MetadataCacheSizeLimitBytes: 1 << 30, MinMetadataSweepAge: 8 * 24 * 3600,
 		}

@@ -163,7 +163,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	var shown []plan.StepRecord
 	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
 	var printed time.Time         // of that wait
-	var evidence string           // the same
+	var evidence string           // of that wait too
 	attended := time.Now()        // the run has last waited for anything but its owner
 	answers := bufio.NewReader(os.Stdin)
 	for {

@@ -67,7 +67,7 @@ func (r *settingsReader) setDrills(root *yamlNode) {
 }
 
 // hiddenPaths returns the data folders, the files of the configuration, all paths that it names, and
-// the tokens of the host's role. Both units have one user, who can use the key and the socket of each.
+// the tokens of the host's role. Both units run as the same user, so a drill could use the key of the other node.
 func (r *settingsReader) hiddenPaths() []string {
 	paths := slices.Concat([]string{r.s.DataDir, DefaultDataDir, secondDataDir, r.s.KeyFile, r.s.API.Socket}, r.s.Files, r.namedPaths, store.RoleFiles())
 	for _, d := range r.s.Databases.Databases {
