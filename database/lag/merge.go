@@ -66,9 +66,11 @@ func (s Status) correct(primaries []string) {
 		switch {
 		case m.Role == database.Primary && !m.Known() && !slices.Contains(primaries, m.Site):
 			m.Role = database.Unknown // it was replaced, and may return as a replica
-		case m.Role == database.Replica && m.Known() && len(own) > 0 && !slices.Equal(own, primaries):
-			m = m.unknown(reason, time.Time{}) // it may have been compared with a former primary
-			m.CompleteTo, m.LastLag = time.Time{}, nil
+		case m.Role == database.Replica && len(own) > 0 && !slices.Equal(own, primaries):
+			if m.Known() {
+				m = m.unknown(reason, time.Time{})
+			}
+			m.CompleteTo, m.LastLag = time.Time{}, nil // it may have been compared with a former primary
 		}
 		if !m.Known() {
 			m.Synchronous = time.Time{} // a primary works, and may no longer wait

@@ -92,7 +92,11 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
 	if p, err := t.primary(); err == nil && p != t.source && (t.source == nil || !p.state.ReadOnly) {
-		t.changeSource(p)
+		t.source = p
+		t.allowFor(p)
+	}
+	if state.Role == database.Primary && !state.ReadOnly && m != t.source {
+		t.allowFor(m)
 	}
 	if state.Role == database.Primary {
 		t.addPrimary(m)
@@ -101,10 +105,9 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	}
 }
 
-// changeSource notes a new primary. It may have accepted writes ever since this node last saw it as a replica, so the
-// positions of the former primary prove nothing about later times.
-func (t *tracker) changeSource(p *member) {
-	t.source = p
+// allowFor notes a new primary, or a second one. It may have accepted writes ever since this node last saw it as a
+// replica, so the positions of the other primary prove nothing about later times.
+func (t *tracker) allowFor(p *member) {
 	t.history.limit(p.following)
 	for _, m := range t.members {
 		m.received, m.applied = earlier(m.received, p.following), earlier(m.applied, p.following)

@@ -133,7 +133,7 @@ func TestTracker(t *testing.T) {
 			r.pass(10, "b", "c")
 			*r.states["b"] = database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 1100}}
 			r.pass(5, "c")
-		}, []string{"primary", "primary", "replica async ? ? (several members are primaries since 00:10, last 0.2, complete to 00:11)"}},
+		}, []string{"primary", "primary", "replica async ? ? (several members are primaries since 00:10, last 0.2, complete to 00:10)"}},
 		{"primary has just returned", func(r *rig) {
 			r.pass(10, "b", "c")
 			r.errs["a"] = unreachable
@@ -528,5 +528,26 @@ func TestFencedMemberReplacesNoPrimary(t *testing.T) {
 	r.pass(5)
 	if got := r.current().Member("b").CompleteTo; want.IsZero() || !got.Equal(want) {
 		t.Errorf("found b complete to %v, expected %v", got, want)
+	}
+}
+
+// TestFormerPrimaryIsReachedFirst starts a node after a failover to c. It reaches the former primary and its replica
+// before c, and compares them.
+func TestFormerPrimaryIsReachedFirst(t *testing.T) {
+	r := newRig()
+	r.states["c"] = &database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 5000}}
+	r.errs["c"], r.idle = errors.New("unreachable"), true
+	r.pass(3, "b")
+	r.errs["b"] = errors.New("unreachable")
+	r.pass(1)
+	atC := Report{Databases: []Status{{Database: "orders", Members: []Member{{Site: "c", Role: database.Primary}}}}}
+	merged := Merge(Config{[]database.Config{r.Config}}, r.now, atC, Report{[]Status{r.current()}, r.now})[0]
+	if m := merged.Member("b"); !m.CompleteTo.IsZero() {
+		t.Errorf("with the report of a node that reaches c: found %s, expected no time", text(m))
+	}
+	clear(r.errs)
+	r.pass(1)
+	if m := r.current().Member("b"); !m.CompleteTo.IsZero() {
+		t.Errorf("after the node has reached c: found %s, expected no time", text(m))
 	}
 }
