@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,9 +47,11 @@ func TestKilledWhileOrdersAreGiven(t *testing.T) {
 		n.check(all)
 		ctx, cancel := context.WithCancel(t.Context())
 		var giving sync.WaitGroup
+		before := acknowledged(all)
 		for _, o := range all {
 			giving.Go(func() { o.give(ctx) })
 		}
+		testkit.Until(t, "an acknowledged order", func() bool { return acknowledged(all) > before })
 		after(t, time.Duration(50+chance.IntN(700))*time.Millisecond)
 		n.Kill()
 		cancel()
@@ -58,14 +61,15 @@ func TestKilledWhileOrdersAreGiven(t *testing.T) {
 	n.check(all)
 	n.Kill()
 
-	acknowledged := 0
+	t.Logf("%d kills and %d more during the start: %d orders acknowledged", kills, early, acknowledged(all))
+}
+
+// acknowledged returns the number of orders that the node has acknowledged.
+func acknowledged(all []*orders) (n int64) {
 	for _, o := range all {
-		acknowledged += o.acknowledged
+		n += o.acknowledged.Load()
 	}
-	if acknowledged < kills {
-		t.Errorf("only %d orders were acknowledged in %d rounds", acknowledged, kills)
-	}
-	t.Logf("%d kills and %d more during the start: %d orders acknowledged", kills, early, acknowledged)
+	return n
 }
 
 // after is the random moment of a kill.
@@ -84,7 +88,7 @@ type orders struct {
 	name         string
 	given        []string // the address that each pins, "" for one that clears; acknowledged or not
 	sure         int      // how many of given there are up to the last acknowledged one
-	acknowledged int
+	acknowledged atomic.Int64
 }
 
 // give gives one order after another until ctx ends. Every fourth clears.
@@ -99,7 +103,8 @@ func (o *orders) give(ctx context.Context) {
 		o.given = append(o.given, address)
 		_, err := o.node.pharos(append(append([]string{"override"}, args...), "--reason", fmt.Sprintf("order %d", n))...)
 		if err == nil {
-			o.sure, o.acknowledged = len(o.given), o.acknowledged+1
+			o.sure = len(o.given)
+			o.acknowledged.Add(1)
 		}
 	}
 }
