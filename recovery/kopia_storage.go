@@ -236,7 +236,7 @@ func (s *storage) GetMetadata(ctx context.Context, id blob.ID) (blob.Metadata, e
 func (s *storage) ListBlobs(ctx context.Context, prefix blob.ID, found func(blob.Metadata) error) error {
 	for o, err := range s.store.List(ctx, s.prefix+string(prefix), "") {
 		if err != nil {
-			return translate(err)
+			return sweepOf(ctx, prefix).note(translate(err))
 		}
 		if err := found(blob.Metadata{BlobID: blob.ID(strings.TrimPrefix(o.Key, s.prefix)), Length: o.Size, Timestamp: o.Modified}); err != nil {
 			return err
@@ -279,12 +279,16 @@ func (s *storage) PutBlob(ctx context.Context, id blob.ID, data blob.Bytes, o bl
 }
 
 func (s *storage) DeleteBlob(ctx context.Context, id blob.ID) error {
+	sweep := sweepOf(ctx, id)
+	if sweep.failure() != nil { // a listing may have missed the sessions that protect this pack
+		return nil
+	}
 	o, err := s.store.Stat(ctx, s.prefix+string(id))
 	if errors.Is(err, store.ErrNotFound) {
 		return nil
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.store.Delete(ctx, o.Key, o.ETag)
 	}
-	return s.store.Delete(ctx, o.Key, o.ETag)
+	return sweep.note(err)
 }

@@ -1,12 +1,15 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kopia/kopia/repo"
@@ -53,6 +56,50 @@ func resumeMaintenance(ctx context.Context, w repo.DirectRepositoryWriter, p *ma
 	return maintenance.SetSchedule(ctx, w, &maintenance.Schedule{}) // the times of its former runs are wrong too
 }
 
+// sweep keeps the errors of a store from kopia while that deletes unused packs. After a failed listing, kopia would leave its
+// goroutines behind, and with them the index in memory. After 16 failed deletes, it would wait forever.
+type sweep struct{ first atomic.Pointer[error] }
+
+type sweepKey struct{}
+
+// sweepOf returns the sweep of a request for a pack, a session or their prefix. It is nil for other requests.
+func sweepOf(ctx context.Context, id blob.ID) *sweep {
+	s, _ := ctx.Value(sweepKey{}).(*sweep)
+	if strings.IndexAny(string(id), "pqs") != 0 {
+		return nil
+	}
+	return s
+}
+
+// note keeps the first error, and returns nil. Without a sweep, it returns the error.
+func (s *sweep) note(err error) error {
+	if s == nil || err == nil {
+		return err
+	}
+	s.first.CompareAndSwap(nil, &err)
+	return nil
+}
+
+func (s *sweep) failure() error {
+	if s == nil || s.first.Load() == nil {
+		return nil
+	}
+	return *s.first.Load()
+}
+
+// noteFailedSweep corrects kopia's record of its last sweep, so that the warning lasts until the next one. failure may be nil.
+func noteFailedSweep(ctx context.Context, w repo.DirectRepositoryWriter, failure error) error {
+	if failure == nil {
+		return nil
+	}
+	s, err := maintenance.GetSchedule(ctx, w)
+	if err != nil {
+		return err
+	}
+	s.ReportRun(maintenance.TaskDeleteOrphanedBlobsFull, maintenance.RunInfo{Start: w.Time(), End: w.Time(), Error: failure.Error()})
+	return maintenance.SetSchedule(ctx, w, s)
+}
+
 // freeSpace runs kopia's maintenance if that is due. It returns the error of the last attempt, because the next one may be a
 // day away.
 func (r *Repository) freeSpace(ctx context.Context, w repo.DirectRepositoryWriter) error {
@@ -60,8 +107,10 @@ func (r *Repository) freeSpace(ctx context.Context, w repo.DirectRepositoryWrite
 		return nil
 	}
 	_ = os.Setenv("KOPIA_IGNORE_MAINTENANCE_REWRITE_ERROR", "true") // or a damaged block that nothing needs would stop it for good
-	if err := snapshotmaintenance.Run(ctx, sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety); err != nil {
-		return err
+	var packs sweep
+	err := snapshotmaintenance.Run(context.WithValue(ctx, sweepKey{}, &packs), sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety)
+	if err = cmp.Or(err, packs.failure()); err != nil {
+		return errors.Join(err, noteFailedSweep(ctx, w, packs.failure()))
 	}
 	s, err := maintenance.GetSchedule(ctx, w)
 	if err != nil {
