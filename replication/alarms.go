@@ -34,6 +34,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
 		add(s, "replication-missed", s.missedAlarm())
+		add(s, "replication-tables", s.tablesAlarm())
 		add(s, "replication-lock", s.lockAlarm(now))
 		add(s, "replication-credentials", s.credentialsAlarm(now))
 		d, _ := cfg.Find(s.Dataset) // a removed dataset has no schedule
@@ -55,6 +56,18 @@ func (s Status) conflictAlarm() policy.AlarmStatus {
 		Code: policy.AlarmCopyConflicts, Severity: policy.Warning, Shared: true, Stage: 1, Cause: "replication-conflicts/" + s.Dataset,
 		Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
 		Detail: "the site that serves has won, and the other versions are kept", Command: "pharos replication status " + s.Dataset,
+	}
+}
+
+// tablesAlarm returns the alarm about tables that the last base backup may not have exactly, or the zero value.
+func (s Status) tablesAlarm() policy.AlarmStatus {
+	if s.TablesAtRisk == "" {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmCopyUnverified, Stage: 1, Command: "pharos replication run " + s.Dataset,
+		Title: fmt.Sprintf("the base backup of %s in %s may not be exact", s.Dataset, s.Target), Detail: s.TablesAtRisk,
+		Advice: "Let the node use mariadb-backup for MyISAM and Aria, or accept the tables in datasets." + s.Dataset + ".inexact_tables. Then make a base backup",
 	}
 }
 
@@ -125,7 +138,7 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
 		a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
-		if s.NoPrimary == "" && s.Inexact == "" && s.TablesAtRisk == "" { // these are Pharos's own words
+		if s.NoPrimary == "" && s.Inexact == "" { // these are Pharos's own words
 			a.Error = s.Reason
 		}
 	case !s.LostLog().IsZero():

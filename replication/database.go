@@ -25,6 +25,8 @@ type Database struct {
 	Sites  []string         // of the Logins
 	// SlotLimit is the log in bytes that is retained while the store is unreachable.
 	SlotLimit uint64
+	// InexactTables are the tables, as DATABASE.TABLE, whose base backups may be inexact without a warning.
+	InexactTables []string
 }
 
 // DatabaseName returns the name of the database that is the source, or "" if that is no database.
@@ -60,7 +62,7 @@ type LogState struct {
 	Inexact string `json:"inexact,omitempty"`
 	// InexactLogs are the periods in which Inexact was set, the earliest first.
 	InexactLogs []InexactLog `json:"inexact_logs,omitempty"`
-	// TablesAtRisk names the tables that a base backup may not copy exactly. They do no harm to the log.
+	// TablesAtRisk names the tables that the last base backup may not have exactly. They do no harm to the log.
 	TablesAtRisk string `json:"tables_at_risk,omitempty"`
 	// LogPosition is the position up to which a restore must find the log to be complete to State.CompleteTo.
 	LogPosition string `json:"log_position,omitempty"`
@@ -188,6 +190,7 @@ func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_
 		return nil, err
 	}
 	o.Dataset, o.Target, o.Folder, o.Limit = m.Name, j.target.Name, j.cfg.Folder, m.db.SlotLimit
+	o.InexactTables = m.db.InexactTables
 	return dblog.New(m.db.Engine, o)
 }
 
@@ -232,7 +235,11 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 	})
 	source.Method, source.Version, source.Inexact = base.Method, base.Version, base.Inexact
 	source.Log = func() (string, recovery.LogNote) { return base.EndPosition(), note }
-	return r.store(ctx, source)
+	point, err := r.store(ctx, source)
+	if err == nil {
+		r.job.report(func(s *State) { s.TablesAtRisk = base.Inexact })
+	}
+	return point, err
 }
 
 // waitForLog returns when the log that a base backup needs is stored, however far that is behind: the status has the reason.

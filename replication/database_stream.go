@@ -120,13 +120,6 @@ func (j logCopy) setInexact(reason string) {
 	j.wake()
 }
 
-// setTablesAtRisk notes the tables that a base backup may not copy exactly.
-func (j logCopy) setTablesAtRisk(reason string) {
-	if reason != j.status().TablesAtRisk {
-		j.report(func(s *State) { s.TablesAtRisk = reason })
-	}
-}
-
 // restartBaseBackup interrupts a running base backup, because the log that follows does not continue it.
 func (j logCopy) restartBaseBackup() {
 	j.mu.Lock()
@@ -203,7 +196,7 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 	log.Store = base.Key.Signing(j.to.Store, j.logNote) // without retries: the stream repeats failed writes itself
 	state, member := j.status(), login.String()
 	server, err := j.method.server(j.job, login, dblog.Options{
-		Log: log, Complete: complete, Inexact: j.setInexact, TablesAtRisk: j.setTablesAtRisk, AfterGap: state.Base.IsZero(),
+		Log: log, Complete: complete, Inexact: j.setInexact, AfterGap: state.Base.IsZero(),
 		Last: state.storedEnd(), KeepBranch: !j.mayReturn(ctx, member), Branched: func() { j.branch(member) },
 	})
 	if err != nil {

@@ -315,8 +315,10 @@ func (j *job) status() Status {
 		s.Condition, s.Reason = Failing, s.NoPrimary
 	case s.LogError != "" && s.Condition == InSync:
 		s.Condition, s.Reason = Failing, s.LogError
-	case s.Inexact+s.TablesAtRisk != "" && s.Condition != Paused && s.Condition != Failing:
-		s.Condition, s.Reason = Failing, "a restore may not be exact: "+joinReasons(s.Inexact, s.TablesAtRisk)
+	case s.Inexact != "" && s.Condition != Paused && s.Condition != Failing:
+		s.Condition, s.Reason = Failing, "a restore may not be exact: "+s.Inexact
+	case s.TablesAtRisk != "" && s.Condition == InSync:
+		s.Reason = s.TablesAtRisk
 	}
 	if s.Unverified != nil && s.Condition == InSync {
 		s.Reason, s.Failed = "last full run: "+s.Unverified.Error(), s.Unverified

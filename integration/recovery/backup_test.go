@@ -47,16 +47,17 @@ func newKey(t *testing.T, dir string) recovery.Key {
 
 // backup stores the log and base backups of one server at a time.
 type backup struct {
-	t          *testing.T
-	dir        string // with the store "vault" and the key
-	log        dblog.Log
-	repository *recovery.Repository
-	complete   atomic.Pointer[dblog.Mark] // all commits before it are stored
-	inexact    atomic.Pointer[string]
-	server     dblog.Server
-	method     string // of the last base backup
-	stop       func()
-	ends       atomic.Int64 // of streams
+	t            *testing.T
+	dir          string // with the store "vault" and the key
+	log          dblog.Log
+	repository   *recovery.Repository
+	complete     atomic.Pointer[dblog.Mark] // all commits before it are stored
+	inexact      atomic.Pointer[string]
+	server       dblog.Server
+	method       string // of the last base backup
+	tablesAtRisk string // also
+	stop         func()
+	ends         atomic.Int64 // of streams
 }
 
 func newBackup(t *testing.T) *backup {
@@ -128,7 +129,7 @@ func (b *backup) base() recovery.Point {
 		b.t.Fatal(err)
 	}
 	defer func() { _ = base.Close() }()
-	b.method = base.Method
+	b.method, b.tablesAtRisk = base.Method, base.Inexact
 	point, err := b.repository.Backup(b.t.Context(), recovery.Output(replication.BaseName, base, base.Position, func(ctx context.Context) error {
 		testkit.Eventually(b.t, func() error {
 			stored, err := b.log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End)

@@ -1,12 +1,14 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -192,17 +194,59 @@ func (n *node) await(accept func(status) bool) (s status) {
 	return s
 }
 
-// TestMariaDBScratchTable expects that a MyISAM table is named everywhere, but causes no gap in the log.
+// TestMariaDBTablesWithoutSnapshots makes base backups while a client writes to tables that have no transactions.
+func TestMariaDBTablesWithoutSnapshots(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	for method, engines := range map[string][]string{"a dump": {"MyISAM"}, "mariadb-backup": {"MyISAM", "Aria"}} {
+		t.Run(method, func(t *testing.T) {
+			t.Parallel()
+			m := createMariaDB(t)
+			if method == "mariadb-backup" {
+				m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
+			}
+			writes, state := "", "SELECT count(*) FROM stock.t;"
+			for _, engine := range engines { // like the search index of MediaWiki
+				m.sql(fmt.Sprintf("CREATE TABLE stock.%s (page INT AUTO_INCREMENT PRIMARY KEY, words TEXT, FULLTEXT (words)) ENGINE %[1]s", engine))
+				writes += fmt.Sprintf("INSERT INTO stock.%s (words) VALUES ('lighthouse');", engine)
+				state += fmt.Sprintf("SELECT count(*), sum(page) FROM stock.%s WHERE MATCH (words) AGAINST ('lighthouse' IN BOOLEAN MODE);", engine)
+			}
+			b := newBackup(t)
+			b.stream(m, true)
+			ctx, stop := context.WithCancel(t.Context())
+			var client sync.WaitGroup
+			client.Go(func() {
+				for ctx.Err() == nil {
+					m.sql(strings.Repeat("BEGIN; INSERT INTO stock.t (v) VALUES (1);"+writes+"DO SLEEP(0.005); COMMIT;", 50))
+				}
+			})
+			point := b.base()
+			stop()
+			client.Wait()
+			b.wait()
+			if !strings.HasPrefix(b.method, method) || b.tablesAtRisk != "" {
+				t.Errorf("the base backup is %s, with the warning %q", b.method, b.tablesAtRisk)
+			}
+			restored, _ := b.restoreDirectory(point)
+			if got, want := restored.sql(state), m.sql(state); got != want {
+				t.Errorf("found\n%s\nwant\n%s", got, want)
+			}
+		})
+	}
+}
+
+// TestMariaDBScratchTable expects that a table that no base backup can have exactly is named everywhere, until it is
+// accepted. The dataset does not fail.
 func TestMariaDBScratchTable(t *testing.T) {
 	tier.Soak(t, 30*time.Second)
 	t.Parallel()
-	const table = "stock.old (MyISAM)"
+	const table = "stock.old (MEMORY)"
 	m := createMariaDB(t)
-	m.sql("CREATE TABLE stock.old (n INT) ENGINE MyISAM")
+	m.sql("CREATE TABLE stock.old (n INT) ENGINE MEMORY")
 	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
 	warned := n.await(func(s status) bool { return !s.CompleteTo.IsZero() && strings.Contains(s.Reason, table) })
 	n.alarm(table)
-	n.await(func(s status) bool { return s.CompleteTo.After(warned.CompleteTo) })
+	n.await(func(s status) bool { return s.CompleteTo.After(warned.CompleteTo) && s.Condition == "in sync" })
 	points, err := n.Command("replication", "points", "stock", "--config", "pharos.yaml").CombinedOutput()
 	for _, want := range []string{"METHOD", " dump ", "privilege PROCESS", table} {
 		if err != nil || !strings.Contains(string(points), want) {
@@ -214,10 +258,17 @@ func TestMariaDBScratchTable(t *testing.T) {
 	if !errors.As(err, &exit) || exit.ExitCode() != 3 || !strings.Contains(out, "Warning: the base backup") || !strings.Contains(out, table) {
 		t.Errorf("%v: %s", err, out)
 	}
-	m.sql("DROP TABLE stock.old")
-	if s := n.await(func(s status) bool { return s.Condition != "failed" }); !s.Base.Equal(warned.Base) {
-		t.Errorf("the table has caused the base backup of %v", s.Base)
+	config, err := os.ReadFile(n.Config)
+	if err != nil {
+		t.Fatal(err)
 	}
+	testkit.WriteFiles(t, n.dir, map[string]string{"pharos.yaml": strings.Replace(string(config), "daily", "daily, inexact_tables: [stock.old]", 1)})
+	for _, command := range [][]string{{"reload"}, {"replication", "run", "stock"}} {
+		if out, err := n.Run(command...); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	n.await(func(s status) bool { return s.Condition == "in sync" && s.Reason == "" })
 }
 
 // TestMariaDBRules expects that a node notices each broken rule while it runs, and makes a new base backup afterwards.

@@ -40,6 +40,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 			optional("bandwidth", r.bandwidth(&d.Bandwidth)),
 			optional("run_on", r.nodeRef(&d.RunOn)),
 			optional("slot_limit", func(v *yamlNode) { r.slotLimit(v, d.Points) }),
+			optional("inexact_tables", func(v *yamlNode) { r.inexactTables(v, d.Points) }),
 			optional("pre", func(v *yamlNode) {
 				r.snapshotCommand(v, d.Points, func(p *replication.Points, argv []string) { p.Pre = argv })
 			}),

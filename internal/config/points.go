@@ -2,8 +2,10 @@ package config
 
 import (
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
@@ -74,6 +76,22 @@ func (r *settingsReader) slotLimit(n *yamlNode, p *replication.Points) {
 	} else {
 		r.errorf(n, "has no meaning without a database")
 	}
+}
+
+func (r *settingsReader) inexactTables(n *yamlNode, p *replication.Points) {
+	tables := new([]string)
+	if p != nil && p.Database != nil && p.Database.Engine == database.MariaDB {
+		tables = &p.Database.InexactTables
+	} else {
+		r.errorf(n, "has no meaning without a database of MariaDB")
+	}
+	distinct(r.decoder, tables, "names of tables", true, func(dst *string) decodeFunc {
+		return r.withText(func(v *yamlNode, name string) {
+			if *dst = name; !strings.Contains(name, ".") {
+				r.expected(v, "DATABASE.TABLE")
+			}
+		})
+	})(n)
 }
 
 // folder returns the folder of a copy for which none is configured. Recovery points have their own folder.

@@ -84,8 +84,8 @@ type Options struct {
 	// Inexact receives the reason why the stored log may not restore the database exactly, or "", before each call of
 	// Complete. It may be nil.
 	Inexact func(reason string)
-	// TablesAtRisk receives the value that BaseBackup.Inexact would have now, from time to time. It may be nil.
-	TablesAtRisk func(reason string)
+	// InexactTables are left out of BaseBackup.Inexact, because an operator has accepted them. Each is DATABASE.TABLE.
+	InexactTables []string
 
 	restoreID string // see mariaDB.identified
 }

@@ -71,13 +71,6 @@ func (m *mariaDB) Stream(ctx context.Context, started func()) error {
 	if err := b.resume(ctx); err != nil {
 		return err
 	}
-	if m.TablesAtRisk != nil {
-		var watch supervise.WaitGroup
-		defer watch.Wait()
-		watching, stop := context.WithCancel(ctx)
-		defer stop()
-		watch.Go(watching, func() { m.watchTables(watching) })
-	}
 	err = b.run(ctx, started)
 	if errors.Is(err, ErrGap) && b.AfterGap && !b.completed { // the gap is the one that is known already
 		b = &binlog{mariaDB: m, client: client}

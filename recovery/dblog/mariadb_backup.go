@@ -133,14 +133,15 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err := client.QueryRowContext(ctx, "SELECT @@version").Scan(&version); err != nil {
 		return nil, err
 	}
-	inexact := m.tablesAtRisk(ctx)
+	// Before the copy begins: it may wait with a lock until it is read.
+	inexact := m.tablesAtRisk(ctx, func(_, engine string) bool { return engine == "MyISAM" || engine == "Aria" })
 	b, obstacle := m.startFileCopy(ctx, client)
 	if obstacle == nil {
 		b.Method, b.Version, b.Inexact = "mariadb-backup", majorOfMariaDB(version), inexact
 		return b, nil
 	}
 	if b, err = m.startDump(ctx); err == nil {
-		b.Method, b.Version, b.Inexact = DumpMethod+", because "+obstacle.Error(), majorOfMariaDB(version), inexact
+		b.Method, b.Version = DumpMethod+", because "+obstacle.Error(), majorOfMariaDB(version)
 	}
 	return b, err
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,11 +24,16 @@ type dump struct {
 	offset        uint64
 	tables        []dumpedTable
 	before, after bytes.Buffer // the definitions that the rows need, and the triggers, which must not fire for them
+	lockedRows    bytes.Buffer // of the tables that are locked
 }
+
+// mostLocked is the size in bytes of the MyISAM tables that a dump reads while writes to them wait.
+const mostLocked = 64 << 20
 
 type dumpedTable struct {
 	name    string // quoted, with the database
 	history bool
+	locked  bool // it has no snapshots, so it is read under the lock
 	columns []dumpedColumn
 }
 
@@ -76,11 +82,15 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 		return nil, errors.Join(err, b.Close())
 	}
 	b.Position, b.End = position(stream, 0), d.offset
+	b.Inexact = m.tablesAtRisk(ctx, func(name, _ string) bool {
+		return slices.ContainsFunc(d.tables, func(t dumpedTable) bool { return t.locked && t.name == name })
+	})
 	writing.Go(ctx, func() { in.CloseWithError(d.write(ctx, in)) })
 	return b, nil
 }
 
-// takeSnapshot starts the transaction of a dump, and reads the definitions. Meanwhile they can't change, but rows can.
+// takeSnapshot starts the transaction of a dump, and reads the definitions. Meanwhile they can't change, and neither
+// can the rows of MyISAM tables. Other rows can.
 func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 	lock, err := m.openFor(0)
 	if err != nil {
@@ -107,6 +117,9 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 	if err != nil {
 		return err
 	}
+	if err := d.writeTables(ctx, &d.lockedRows, true); err != nil {
+		return err
+	}
 	names, err := list(ctx, d.snapshot, userDatabases)
 	if err != nil {
 		return err
@@ -130,7 +143,7 @@ const dumpedColumns = `SELECT table_schema, table_name, column_name, data_type, 
 FROM information_schema.columns WHERE table_schema NOT IN ` + systemDatabases
 
 // dumpedTables leaves out the tables whose rows are in other tables or servers.
-const dumpedTables = `SELECT table_schema, table_name, table_type FROM information_schema.tables
+const dumpedTables = `SELECT table_schema, table_name, table_type, engine, data_length FROM information_schema.tables
 WHERE table_schema NOT IN ` + systemDatabases + ` AND table_type <> 'VIEW'
 AND IFNULL(engine, '') NOT IN ('MRG_MyISAM', 'CONNECT', 'OQGRAPH', 'SPIDER', 'FEDERATED', 'S3') ORDER BY 1, 2`
 
@@ -143,12 +156,17 @@ func (d *dump) listTables(ctx context.Context) error {
 		name := quoteName(row[0]) + "." + quoteName(row[1])
 		columns[name] = append(columns[name], row[2:])
 	}
+	room := mostLocked
 	for row, err := range query(ctx, d.snapshot, dumpedTables) {
 		if err != nil {
 			return err
 		}
 		name := quoteName(row[0]) + "." + quoteName(row[1])
-		d.tables = append(d.tables, newDumpedTable(name, row[2] == "SYSTEM VERSIONED", columns[name]))
+		t := newDumpedTable(name, row[2] == "SYSTEM VERSIONED", columns[name])
+		if size, err := strconv.Atoi(row[4]); err == nil && row[3] == "MyISAM" && size <= room {
+			t.locked, room = true, room-size
+		}
+		d.tables = append(d.tables, t)
 	}
 	return nil
 }
@@ -202,13 +220,25 @@ func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", 
 func (d *dump) write(ctx context.Context, to io.Writer) error {
 	w := bufio.NewWriterSize(to, 1<<20) // it keeps the first error
 	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;\n%s\n%s", d.file, d.offset, d.before.Bytes(), loadSession)
+	_, _ = d.lockedRows.WriteTo(w)
+	if err := d.writeTables(ctx, w, false); err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintf(w, "SET system_versioning_insert_history = 0;\n%s", d.after.Bytes())
+	return w.Flush()
+}
+
+// writeTables writes the rows of the tables that are locked, or of the others.
+func (d *dump) writeTables(ctx context.Context, w io.Writer, locked bool) error {
 	for _, t := range d.tables {
+		if t.locked != locked {
+			continue
+		}
 		if err := t.write(ctx, d.snapshot, w); err != nil {
 			return fmt.Errorf("dump %s: %w", t.name, err)
 		}
 	}
-	_, _ = fmt.Fprintf(w, "SET system_versioning_insert_history = 0;\n%s", d.after.Bytes())
-	return w.Flush()
+	return nil
 }
 
 // write writes the rows in statements of about a megabyte.

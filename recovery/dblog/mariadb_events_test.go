@@ -64,7 +64,7 @@ func TestRulesOfMariaDB(t *testing.T) {
 		"MIXED":            (&rules{}).describe("11.4.2", "MIXED", now),
 		"logs statements":  (&rules{statement: now}).describe("10.11.1", "ROW", now),
 		"binlog_ignore_db": (&rules{ignored: "a"}).describe("10.11.1", "ROW", now),
-		"not be checked":   (&mariaDB{Options{DSN: "a@unix(" + t.TempDir() + "/none)/"}}).tablesAtRisk(t.Context()),
+		"not be checked":   (&mariaDB{Options{DSN: "a@unix(" + t.TempDir() + "/none)/"}}).tablesAtRisk(t.Context(), nil),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("found %q, want %q", got, want)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // statementMemory is the time for which a statement in the log counts. Its session may write more of them.
@@ -23,10 +23,10 @@ type rules struct {
 
 // Transaction IDs differ in a replay, and the server logs changes of tables that are versioned by them as statements.
 // The Aria tables of deploy/databases/mariadb.sql have no data of applications.
-const inexactTables = `SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') FROM information_schema.tables
+const withoutSnapshots = `SELECT table_schema, table_name, engine FROM information_schema.tables
 WHERE table_schema NOT IN ` + systemDatabases + ` AND engine <> 'InnoDB' AND table_type <> 'TEMPORARY' AND table_schema <> 'pharos'
-UNION ALL SELECT CONCAT(table_schema, '.', table_name, ' (versioned by transaction IDs)') FROM information_schema.columns
-WHERE table_schema NOT IN ` + systemDatabases + ` AND generation_expression = 'ROW START' AND data_type = 'bigint' ORDER BY 1`
+UNION ALL SELECT table_schema, table_name, 'versioned by transaction IDs' FROM information_schema.columns
+WHERE table_schema NOT IN ` + systemDatabases + ` AND generation_expression = 'ROW START' AND data_type = 'bigint' ORDER BY 1, 2`
 
 // broken returns the rules that the server breaks, or "".
 func (r *rules) broken(ctx context.Context, client *sql.DB) (string, error) {
@@ -37,33 +37,24 @@ func (r *rules) broken(ctx context.Context, client *sql.DB) (string, error) {
 	return r.describe(version, format, time.Now()), nil
 }
 
-// watchTables reports the tables at risk until ctx ends. It runs beside the copy of the log, which must neither wait for it
-// nor fail with it. It takes at most 2 % of the time, because the server opens each table for it.
-func (m *mariaDB) watchTables(ctx context.Context) {
-	const shortestPause = 5 * time.Second
-	for {
-		started := time.Now()
-		reason := m.tablesAtRisk(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		m.TablesAtRisk(reason)
-		if !supervise.Sleep(ctx, min(max(50*time.Since(started), shortestPause), time.Hour)) {
-			return
-		}
-	}
-}
-
-// tablesAtRisk returns a text that names the tables that a base backup may not copy exactly, or "" if there are none.
-func (m *mariaDB) tablesAtRisk(ctx context.Context) string {
-	var tables []string
+// tablesAtRisk returns a text that names the tables that a base backup may not have exactly, or "" if there are none.
+// locked reports whether the backup has read a table that has no snapshots while nobody could write to it.
+func (m *mariaDB) tablesAtRisk(ctx context.Context, locked func(quotedName, engine string) bool) string {
+	const unknown = "the engines of the tables could not be checked: "
 	client, err := m.openFor(10 * time.Minute)
-	if err == nil {
-		defer func() { _ = client.Close() }()
-		tables, err = list(ctx, client, "SET STATEMENT max_statement_time = 0 FOR "+inexactTables)
-	}
 	if err != nil {
-		return "the engines of the tables could not be checked: " + err.Error()
+		return unknown + err.Error()
+	}
+	defer func() { _ = client.Close() }()
+	var tables []string
+	for row, err := range query(ctx, client, "SET STATEMENT max_statement_time = 0 FOR "+withoutSnapshots) {
+		if err != nil {
+			return unknown + err.Error()
+		}
+		name, engine := row[0]+"."+row[1], row[2]
+		if !locked(quoteName(row[0])+"."+quoteName(row[1]), engine) && !slices.Contains(m.InexactTables, name) {
+			tables = append(tables, name+" ("+engine+")")
+		}
 	}
 	if len(tables) == 0 {
 		return ""
@@ -73,7 +64,7 @@ func (m *mariaDB) tablesAtRisk(ctx context.Context) string {
 	if len(tables) > most {
 		names += fmt.Sprintf(" and %d more", len(tables)-most)
 	}
-	return "found the tables " + names + ", expected InnoDB, with versions only by time"
+	return names + " can't be copied at one instant, so a restore can have wrong rows there, or stop at a change of them"
 }
 
 func (r *rules) describe(version, format string, now time.Time) string {
