@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/replication/fencer"
 	"github.com/scloudstack/pharos/replication/restorer"
 )
@@ -47,6 +48,8 @@ type Cluster struct {
 	// Copies returns the state of each dataset at each of its targets.
 	Copies     func() []replication.Status
 	Replicator Replicator
+	// Folders returns the states of the folders of applications, from the reports of all nodes.
+	Folders func() appfolder.States
 	// Places returns the state of the places at which datasets are restored, from the reports of all nodes.
 	Places func() []restorer.Status
 	// Guests returns the state of the machines that plans can move, from the reports of all hypervisors.

@@ -50,6 +50,8 @@ func (r *datasets) action(s Step) *action {
 		return &action{check: r.checkPrepared, apply: r.prepare}
 	case s == StepSync && r.run.Planned():
 		return &action{check: r.checkSynced, apply: r.sync}
+	case s == StepSync && len(r.plan.Databases) > 0:
+		return &action{check: r.noteMissingFiles}
 	case s == StepPromote:
 		return &action{check: r.checkPromoted, apply: r.reverse}
 	case s == StepVerify, s == StepRedirect:
@@ -70,7 +72,8 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 			continue // it stays as it is
 		}
 		at := r.copyAt(d, r.run.To)
-		a.warnings = append(a.warnings, awaitedFiles(at)...)
+		a.warnings = append(a.warnings, at.AwaitedFiles(timeOfDay)...)
+		a.obstacles = append(a.obstacles, r.cluster.Folders().Obstacles(d.Name, string(r.run.To))...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch text, inSync := copyText(at, time.Now()); {
 		case !r.run.Planned() && err == nil: // the question states the loss
@@ -194,6 +197,17 @@ func (r *datasets) completed(ctx context.Context, d replication.Dataset, number 
 	return Condition{Met: true, Text: d.Name}, result.Copied
 }
 
+// noteMissingFiles is always met. Files are copied later than rows, so it states which of them a failover leaves behind.
+func (r *datasets) noteMissingFiles(context.Context) Condition {
+	c := Condition{Met: true}
+	for _, d := range r.plan.Datasets {
+		if at := r.copyAt(d, r.run.To); at.Service != "" {
+			c.remarks = append(c.remarks, at.FilesBehindRows(timeOfDay))
+		}
+	}
+	return c
+}
+
 func (r *datasets) checkSynced(ctx context.Context) Condition {
 	var list []Condition
 	for _, d := range r.plan.Datasets {
@@ -214,20 +228,9 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	if changed > 0 {
 		return Condition{Text: fmt.Sprintf("%s had %s", d.Name, words.Count(int(changed), "changed object")), Change: change}
 	}
-	c.remarks = awaitedFiles(r.copyAt(d, r.run.To))
+	at := r.copyAt(d, r.run.To)
+	c.remarks = append(at.AwaitedFiles(timeOfDay), at.ArrivedText()...)
 	return c
-}
-
-// awaitedFiles describes the files that a copy may lack although it is complete: those of an earlier source that no run
-// has reached since the service left it.
-func awaitedFiles(s replication.Status) (remarks []string) {
-	for _, a := range s.Awaited {
-		if a.After.Before(s.Direction.Since) {
-			files := policy.FilesAfter(policy.SiteID(a.Site), a.After, timeOfDay)
-			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site", s.Dataset, files))
-		}
-	}
-	return remarks
 }
 
 func (r *datasets) sync(ctx context.Context) error {
@@ -333,6 +336,7 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 			if text, inSync := copyText(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
 				behind = append(behind, fmt.Sprintf("%s at %s: %s", d.Name, site, text))
 			}
+			late = append(late, at.ArrivedText()...)
 			if at.Kept != nil && at.Kept.Count > 0 {
 				n := at.Kept.Count
 				late = append(late, fmt.Sprintf("%s of %s at %s %s written after the last copy, so %s lacks %s: see pharos replication status %s",

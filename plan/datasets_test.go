@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/replication/objects"
 )
 
@@ -76,7 +77,26 @@ func TestAwaitedFiles(t *testing.T) {
 	}}
 	s.Direction.Since = moved
 	want := []string{"uploads may still lack the files written at city-a after 03:12:01: they follow when a copy reaches that site"}
-	if got := awaitedFiles(s); !slices.Equal(got, want) {
+	if got := s.AwaitedFiles(timeOfDay); !slices.Equal(got, want) {
 		t.Errorf("found %q, expected %q", got, want)
 	}
+}
+
+// TestFolderThatTheApplicationCannotUse stops a switchover, and is a warning in a failover.
+func TestFolderThatTheApplicationCannotUse(t *testing.T) {
+	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.folders = appfolder.States{{Folder: appfolder.Folder{Dataset: "photos", Site: "remote"}, Owner: "pharos", Application: "www-data"}}
+		for _, kind := range []Kind{Switchover, Failover} {
+			x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: kind}, From: w.plan.From, To: "remote"})
+			c := x.step(StepCheck).check(ctx)
+			x.close()
+			found := c.Obstacles
+			if kind == Failover && len(found) == 0 && c.Question != nil {
+				found = c.Question.Warnings
+			}
+			if !strings.Contains(strings.Join(found, "\n"), "www-data could not write") {
+				t.Errorf("%s: found %+v", kind, c)
+			}
+		}
+	})
 }

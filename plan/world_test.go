@@ -20,6 +20,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -51,11 +52,12 @@ type world struct {
 	// staleReads is the age of the entries when the loop of a runner gets them.
 	staleReads time.Duration
 
-	mu     sync.Mutex // guards the fields below, and all nodes and servers
-	nodes  []*node
-	sites  map[policy.SiteID]*site
-	answer policy.SiteID // of DNS
-	files  files
+	mu      sync.Mutex // guards the fields below, and all nodes and servers
+	nodes   []*node
+	sites   map[policy.SiteID]*site
+	answer  policy.SiteID // of DNS
+	files   files
+	folders appfolder.States
 	*databasetest.Set
 	accepted   []policy.Loss  // by the operator
 	calls      map[string]int // number of calls of each kind
@@ -186,7 +188,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Members: members, Fenced: p.guard.Fenced,
-		Places:  w.reportedPlaces,
+		Places: w.reportedPlaces, Folders: func() appfolder.States { return w.folders },
 		Guests:  w.reportedGuests,
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))

@@ -145,6 +145,7 @@ const (
 	AlarmCopyLate       AlarmCode = "replication-late"
 	AlarmCopyAtRisk     AlarmCode = "replication-at-risk"
 	AlarmCopyUnverified AlarmCode = "replication-unverified"
+	AlarmCopyUnusable   AlarmCode = "replication-unusable"
 	AlarmCopyConflicts  AlarmCode = "replication-conflicts"
 	AlarmForeignWrites  AlarmCode = "replication-foreign-writes"
 	AlarmPointSuspect   AlarmCode = "replication-source-suspect"

@@ -169,6 +169,15 @@ func TestFilesFollowAFailover(t *testing.T) {
 		time.Sleep(twoTurns)
 		const all = "ahead=2 changed=2 changed-late=3 conflict=at-b late=3 new=4 same=1 stale-client=5"
 		w.expectAll(all)
+		var arrived []string
+		for _, s := range w.r.Status() {
+			if s.Arrived != nil && s.Target == "a" {
+				arrived = slices.Sorted(slices.Values(s.Arrived.First))
+			}
+		}
+		if want := []string{"changed-late", "late", "stale-client"}; !slices.Equal(arrived, want) {
+			t.Errorf("found the late files %q, expected %q", arrived, want)
+		}
 		alarms := Alarms(Config{}, w.r.Status(), nil, time.Now())
 		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"at-a"}) || len(alarms) != 1 || w.text() != "copied from b" {
 			t.Errorf("conflicts %q, alarms %+v, %s", lost, alarms, w.text())

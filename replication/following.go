@@ -1,10 +1,12 @@
 package replication
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Awaited is a former source whose last files a copy may lack.
@@ -24,6 +26,32 @@ func (d Dataset) awaited(s State, source string) []Awaited {
 		}
 	}
 	return list
+}
+
+// AwaitedFiles describes the files that a copy may lack although it is complete: those of an earlier source that no run has
+// reached since the service left it. clock formats a time.
+func (s Status) AwaitedFiles(clock func(time.Time) string) (remarks []string) {
+	for _, a := range s.Awaited {
+		if a.After.Before(s.Direction.Since) {
+			files := policy.FilesAfter(policy.SiteID(a.Site), a.After, clock)
+			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site", s.Dataset, files))
+		}
+	}
+	return remarks
+}
+
+// ArrivedText returns a remark about Findings.Arrived, or none.
+func (s Status) ArrivedText() []string {
+	if s.Arrived == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s of %s arrived late from %s: %s", words.Count(s.Arrived.Count, "file"), s.Dataset, s.Target, s.Arrived.Text())}
+}
+
+// FilesBehindRows describes the time span in which a failover to the target brings rows, but not their files.
+func (s Status) FilesBehindRows(clock func(time.Time) string) string {
+	files := policy.FilesAfter(policy.SiteID(s.SourceSite), s.LastComplete(), clock)
+	return fmt.Sprintf("%s: rows can name %s, which are missing until that site returns", s.Dataset, files)
 }
 
 // Following is the state of a dataset that follows a service.

@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 
 	"github.com/scloudstack/pharos/store"
@@ -12,6 +13,14 @@ import (
 // local reports whether a node can use the store without another node.
 func (s Settings) local(node, site string) bool {
 	return s.Dir == "" || s.Shared || (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
+}
+
+// LocalDirectory returns the path of a folder that is on the host of this node, or "".
+func (c Config) LocalDirectory(l Location) string {
+	if !c.Active || l.Dir == "" || !l.local(c.Node, c.Site) {
+		return ""
+	}
+	return filepath.Join(l.Dir, l.Prefix)
 }
 
 // ServeDirectories sets the Servers of the directories that some node with the role replicate needs and lacks. That is

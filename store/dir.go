@@ -13,6 +13,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -47,7 +48,7 @@ const (
 )
 
 // OpenDir returns the directory as a store. It follows no symbolic links, except in the paths of the
-// named folders, which end with "/": an operator has chosen those.
+// named folders, which end with "/": an operator has chosen those. New files below such a folder take its owner.
 func OpenDir(root string, named ...string) (Store, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
@@ -258,18 +259,18 @@ func (d *directory) Put(_ context.Context, w Write) (o Object, err error) {
 
 // create creates a private file and its folders.
 func create(r *os.Root, name string) (f *os.File, err error) {
-	err = inFolder(r, name, nil, func() error {
+	err = inFolder(r, name, func() error {
 		f, err = r.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, privateFile.mode)
 		return err
 	})
 	return f, err
 }
 
-// inFolder calls write, and once more if the folder of the name had to be created. See makeFolders.
-func inFolder(r *os.Root, name string, folders []permission, write func() error) error {
+// inFolder calls write, and once more if the folder of the name had to be created. New folders are private.
+func inFolder(r *os.Root, name string, write func() error) error {
 	err := write()
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = makeFolders(r, name, folders); err == nil {
+		if err = makeFolders(r, name, nil, ownOwner); err == nil {
 			err = write()
 		}
 	}
@@ -341,7 +342,7 @@ func (d *directory) publish(r *os.Root, f file, key, condition string) (Object, 
 func (d *directory) lock(r *os.Root) (unlock func(), err error) {
 	d.mu.Lock()
 	var f *os.File
-	err = inFolder(r, lockFile, nil, func() error {
+	err = inFolder(r, lockFile, func() error {
 		f, err = r.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, privateFile.mode)
 		return err
 	})
@@ -396,7 +397,7 @@ func (d *directory) Copy(ctx context.Context, from Object, to string) error {
 	}
 	defer func() { _ = r.Close() }()
 	if !o.Hashed() {
-		if err := makeFolders(r, to, nil); err != nil {
+		if err := makeFolders(r, to, nil, ownOwner); err != nil {
 			return d.wrap("copy", from.Key, err)
 		}
 		_, err := d.Put(ctx, Write{Key: to, Body: f, Size: o.Size, Header: o.Header})
@@ -407,7 +408,7 @@ func (d *directory) Copy(ctx context.Context, from Object, to string) error {
 		return d.wrap("copy", from.Key, err)
 	}
 	defer unlock()
-	err = inFolder(r, to, nil, func() error { return r.Link(from.Key, to) })
+	err = inFolder(r, to, func() error { return r.Link(from.Key, to) })
 	if errors.Is(err, fs.ErrExist) {
 		if err = r.Remove(to); err == nil {
 			err = r.Link(from.Key, to)
@@ -441,7 +442,8 @@ func (d *directory) Delete(_ context.Context, key, etag string) error {
 	if err := r.Remove(key); err != nil {
 		return d.wrap("delete", key, err)
 	}
-	for dir := path.Dir(key); dir != "." && dir+"/" != Folder && r.Remove(dir) == nil; dir = path.Dir(dir) {
+	stays := append([]string{"./", Folder}, d.named...) // a top folder has the owner for later copies
+	for dir := path.Dir(key); !slices.Contains(stays, dir+"/") && r.Remove(dir) == nil; dir = path.Dir(dir) {
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func wantedPermissions(key string, header map[string]string) permissions {
 
 // makeFolders creates the missing folders of a key. The innermost gets the last permission, and so on; the others are
 // private. Folders that exist are not changed, because they may belong to an application.
-func makeFolders(r *os.Root, key string, wanted []permission) error {
+func makeFolders(r *os.Root, key string, wanted []permission, o owner) error {
 	folders := foldersOf(key)
 	for i, folder := range folders {
 		p := privateFolder
@@ -88,33 +88,43 @@ func makeFolders(r *os.Root, key string, wanted []permission) error {
 		} else if at >= 0 {
 			p = wanted[at]
 		}
-		if err := makeFolder(r, folder, p); err != nil && !errors.Is(err, fs.ErrExist) {
+		if err := makeFolder(r, folder, p, o); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
 	return nil
 }
 
-func makeFolder(r *os.Root, name string, p permission) error {
+func makeFolder(r *os.Root, name string, p permission, o owner) error {
 	if err := r.Mkdir(name, privateFolder.mode); err != nil {
 		return err
 	}
-	f, err := r.Open(name)
+	f, err := r.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
+	if names, _ := f.Readdirnames(1); o.user != unchanged && len(names) > 0 { // its owner has put a link in its place
+		return errors.Join(fs.ErrExist, f.Close())
+	}
 	p.mode |= 0o700 // the next files are written there too
-	return errors.Join(setPermission(f, p), f.Close())
+	return errors.Join(setPermission(f, p, o), f.Close())
 }
 
-// setPermission gives a private file or folder its final mode, whatever the umask is. Only root changes its group.
-func setPermission(f *os.File, p permission) error {
-	if os.Geteuid() == 0 && p.group != noGroup {
-		_ = f.Chown(-1, p.group) // after a failure, the mode is that for another group
+// setPermission gives a private file or folder its owner and its final mode, whatever the umask is. If the top folder has
+// the group root, a process of root keeps the group of the source.
+func setPermission(f *os.File, p permission, o owner) error {
+	if o.group == unchanged && os.Geteuid() == 0 {
+		o.group = p.group
+	}
+	if o.user != unchanged || o.group != unchanged {
+		_ = f.Chown(o.user, o.group) // after a failure, the mode is that for another group: see package appfolder
 	}
 	info, err := f.Stat()
 	if err != nil {
 		return err
+	}
+	if err := o.setACL(f, info.IsDir()); err != nil {
+		return fmt.Errorf("set the ACL: %w", err)
 	}
 	mode := p.in(permissionOf(info, false).group) | 0o400 // the owner reads it again
 	if info.IsDir() {
@@ -127,16 +137,21 @@ func setPermission(f *os.File, p permission) error {
 	return fmt.Errorf("set the mode: %w", err)
 }
 
-// rename gives a complete file its folders, its mode and its key.
+// rename gives a complete file its folders, its owner, its mode and its key.
 func (d *directory) rename(r *os.Root, f file, key string) error {
-	wanted := wantedPermissions(key, f.header)
-	var folders []permission
-	err := inFolder(r, key, wanted.folders, func() (err error) {
-		folders, err = d.folderPermissions(key)
+	o, err := d.ownerOf(key)
+	if err != nil {
 		return err
-	})
+	}
+	wanted := o.translate(wantedPermissions(key, f.header))
+	folders, err := d.folderPermissions(key)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = makeFolders(r, key, wanted.folders, o); err == nil {
+			folders, err = d.folderPermissions(key)
+		}
+	}
 	if err == nil {
-		err = setPermission(f.File, wanted.below(folders))
+		err = setPermission(f.File, wanted.below(folders), o)
 	}
 	if err == nil {
 		err = r.Rename(f.name, key)

@@ -100,12 +100,36 @@ func (p permissions) below(folders []permission) permission {
 	return file
 }
 
+// regrouped returns the permissions for another top folder, which is depth folders above that of the file. Its group
+// stands for that of the source's top folder. If it has a default ACL, that stands for the ACLs of the source.
+func (p permissions) regrouped(depth, group int, hasACL bool) permissions {
+	all := append(slices.Clone(p.folders), p.file)
+	top := len(p.folders) - depth - 1
+	if top < 0 {
+		return p
+	}
+	former := all[top].group
+	for i := top; i < len(all); i++ {
+		if all[i].group == noGroup && hasACL || all[i].group != noGroup && all[i].group == former {
+			all[i].group = group
+		}
+	}
+	return permissions{all[:len(all)-1], all[len(all)-1]}
+}
+
 // MoreOpen reports whether a copy gives other users a right that its source does not give them. Both need their Header.
-func MoreOpen(copied, source Object) bool {
+// name is their key without the top folder.
+func MoreOpen(copied, source Object, name string) bool {
 	has, known := parsePermissions(copied.Header)
 	want, wanted := parsePermissions(source.Header)
 	if !known || !wanted || copied.Header[ModeHeader] == source.Header[ModeHeader] {
 		return false
 	}
+	const ofTopFolder = -2 // stands for the group class of a copy with the ACL of its top folder
+	hasACL := has.file.group == noGroup
+	if hasACL {
+		has.file.group = ofTopFolder
+	}
+	want = want.regrouped(strings.Count(name, "/"), has.file.group, hasACL)
 	return has.file.mode&0o077&^want.below(has.folders).in(has.file.group) != 0
 }

@@ -55,6 +55,9 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	}
 	p.recoveryKeys(all)
 	for _, s := range all {
+		if text := s.ArrivedText(); text != nil && !details && now.Sub(s.Direction.Since) < 7*24*time.Hour {
+			p.linef("%s", text[0])
+		}
 		p.locks(s, now)
 		if s.Slot != nil && s.Slot.Unlimited {
 			p.linef("Warning: max_slot_wal_keep_size is unlimited on the server of %s, so the log for %s can fill its disk while no node runs. Set it to 20GB, for example.", s.Dataset, s.Target)
@@ -115,6 +118,10 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 			lines = append(lines, fmt.Sprintf("! %s: %s", key, s.Failed.First[key]))
 		}
 		p.samples(lines, s.Failed.Count)
+	}
+	if s.Arrived != nil {
+		p.linef("  %s arrived late from %s, after the service had left it:", words.Count(s.Arrived.Count, "file"), s.Target)
+		p.samples(s.Arrived.First, s.Arrived.Count)
 	}
 	if s.Kept != nil {
 		p.linef("  %s only at %s (-), or in another version there (*), from before the first run in this direction:", words.Count(s.Kept.Count, "object"), s.Target)

@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/promotion"
+	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/zones/serial"
 )
@@ -54,6 +55,7 @@ type Status struct {
 	Databases []lag.Status         `json:"databases,omitempty" doc:"replication of the configured databases"`
 	Failovers []promotion.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`
 	Runs      []plan.Run           `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
+	Folders   appfolder.States     `json:"folders,omitempty" doc:"the folders that applications use, or would use after a failover"`
 	Places    []restorer.Status    `json:"places,omitempty" doc:"the places where datasets can be restored, with the data that restores have replaced"`
 }
 

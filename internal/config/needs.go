@@ -7,6 +7,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/appfolder"
 )
 
 // sharedStore is the advice for a service that writes files at several sites at once.
@@ -149,4 +150,26 @@ func (r *settingsReader) planMoves(service policy.ServiceID, dataset, site strin
 		moves := slices.ContainsFunc(p.Datasets, func(d replication.Dataset) bool { return d.Name == dataset })
 		return moves && string(p.To) == site && slices.Contains(p.Services, service)
 	})
+}
+
+// ApplicationFolders returns the folders on this node that an application uses, or would use after a failover.
+func (s *Settings) ApplicationFolders() (list []appfolder.Folder) {
+	for _, d := range s.Replication.Datasets {
+		for _, l := range d.Stores() {
+			if path := s.Replication.LocalDirectory(l); path != "" && d.StoreAt(l.Site) == l.Name && s.usesAt(d, policy.SiteID(l.Site)) {
+				list = append(list, appfolder.Folder{Dataset: d.Name, Site: l.Site, Path: path})
+			}
+		}
+	}
+	return list
+}
+
+// usesAt reports whether a service or a plan can make a site the source of a dataset.
+func (s *Settings) usesAt(d replication.Dataset, site policy.SiteID) bool {
+	serves := func(v policy.Service) bool { return string(v.ID) == d.Service && hasEndpoint(v, site) }
+	moves := func(p plan.Plan) bool {
+		listed := slices.ContainsFunc(p.Datasets, func(other replication.Dataset) bool { return other.Name == d.Name })
+		return listed && (p.To == site || slices.Contains(p.From, site))
+	}
+	return slices.ContainsFunc(s.Policy.Services, serves) || slices.ContainsFunc(s.Plans.Plans, moves)
 }

@@ -66,6 +66,7 @@ func (d *doctor) stores() {
 	for _, l := range written {
 		d.start(l.Name, func(ctx context.Context) Finding { return d.write(ctx, l, unpinned[l.Name]) })
 	}
+	d.folders()
 }
 
 func (d *doctor) source(ds replication.Dataset) {
@@ -156,6 +157,10 @@ func (d *doctor) storeFailure(l replication.Location, err error) Finding {
 		return failed(err, "run pharos doctor ports, and pharos doctor on the node that serves it")
 	case errors.Is(err, store.ErrFull):
 		return failed(err, "free space there, or raise the quota")
+	case l.Dir != "" && errors.Is(err, fs.ErrPermission) && !d.running() && d.hasApplicationFolder(l):
+		return notTested(fmt.Sprintf("%v, but the service may get the right to write there", err), afterStart)
+	case l.Dir != "" && errors.Is(err, fs.ErrPermission) && d.hasApplicationFolder(l):
+		return failed(err, "install the output of pharos systemd, and restart the node")
 	case l.Dir != "":
 		return failed(err, fmt.Sprintf("%s must exist, be writable for the user of the node, and support extended attributes", l.Dir))
 	case errors.Is(err, store.ErrNoLock):

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
+
+	"github.com/scloudstack/pharos/internal/node"
 )
 
 // BecomeNodeUser makes a process of root continue as the owner of the data folder, with the
@@ -41,11 +43,13 @@ func userName(id int) string {
 	return "user " + strconv.Itoa(id)
 }
 
-// capabilitiesOf returns those of the systemd unit, and the right to read all files if the node has it.
+// capabilitiesOf returns those of the systemd unit, and the rights to files that the node has.
 func capabilitiesOf(pid int) []cap.Value {
 	list := []cap.Value{cap.NET_BIND_SERVICE, cap.NET_RAW}
-	if pid != 0 && hasCapability(pid, cap.DAC_READ_SEARCH) {
-		list = append(list, cap.DAC_READ_SEARCH)
+	for _, v := range append([]cap.Value{cap.DAC_READ_SEARCH}, node.OwnerCapabilities...) {
+		if pid != 0 && hasCapability(pid, v) {
+			list = append(list, v)
+		}
 	}
 	return list
 }

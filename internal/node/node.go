@@ -78,6 +78,7 @@ type Node struct {
 	links      *links
 	findings   findings
 	reports    reports
+	folders    folders
 	notifier   *notify.Notifier
 	feed       *alert.Feed       // audit records to syslog
 	gossip     *gossip           // nil if there are no other nodes

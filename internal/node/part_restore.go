@@ -46,12 +46,11 @@ func (n *Node) restorePart(b *builder) (part, error) {
 	return n.supervised(p), nil
 }
 
-// restoreCapabilities returns those that give files their owners and modes, if the node has a place for files. They
-// allow it to change the files of all users, so it does not keep them for a later reload.
+// restoreCapabilities returns OwnerCapabilities if the node has a place for files.
 func restoreCapabilities(c replication.Config) []cap.Value {
 	for _, d := range c.Datasets {
 		if at, there := d.PlaceAt(c.Site); there && at.Node == c.Node && d.Points.Database == nil && d.Machine() == nil {
-			return []cap.Value{cap.CHOWN, cap.DAC_OVERRIDE, cap.FOWNER, cap.FSETID}
+			return OwnerCapabilities
 		}
 	}
 	return nil

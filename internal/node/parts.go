@@ -92,6 +92,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.agentPart,
 		n.observePart,
 		n.storesPart,
+		n.foldersPart,
 		n.replicatePart,
 		n.handoverPart,
 		n.databasesPart,

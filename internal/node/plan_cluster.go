@@ -31,6 +31,7 @@ func (n *Node) planCluster() plan.Cluster {
 		CommandLine: func(o policy.Order) string { return summary.Describe(o).Command },
 		Lag:         n.databases, OwnLag: n.lag.Status, Replicator: n.replicator,
 		Drills:  func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
+		Folders: n.folders.states,
 		Copies:  func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
 		Members: n.memberCluster(), Fenced: n.guard.Fenced, Places: n.places, Guests: n.guests,
 	}

@@ -81,7 +81,7 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 	for _, d := range v.datasets {
 		if after, awaited := d.Awaited[site]; awaited {
 			files := policy.FilesAfter(site, after, func(t time.Time) string { return t.UTC().Format(time.TimeOnly) })
-			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns", d.Source, files)})
+			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns, and rows can name them until then", d.Source, files)})
 		}
 	}
 	return list

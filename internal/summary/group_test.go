@@ -39,7 +39,7 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	}
 	want := []string{
 		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost",
-		"uploads: now copied from city-b; files written at city-a after 11:58:51 follow when it returns", "Link fails",
+		"uploads: now copied from city-b; files written at city-a after 11:58:51 follow when it returns, and rows can name them until then", "Link fails",
 	}
 	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {
 		t.Error(diff)

@@ -28,6 +28,7 @@ type collector struct {
 
 	mu        sync.Mutex
 	collected knowledge       // the versions that back has copied
+	arrived   Kept            // their keys
 	deleted   map[string]bool // by baseName: the objects that were deleted at the target
 }
 
@@ -82,6 +83,9 @@ func (r *Pass) Collect(ctx context.Context, source, target Ledger, folder bool, 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.collected.noteObject(versionOf(c.target.Name, key, o), o.Size)
+		if c.arrived.Count++; c.arrived.Count <= sampled {
+			c.arrived.First = append(c.arrived.First, key)
+		}
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 		if !maps.Equal(metadata(source.Header, source.Header), metadata(target.Header, source.Header)) {
 			return otherMetadata, nil
 		}
-		if store.MoreOpen(target.Object, source.Object) {
+		if store.MoreOpen(target.Object, source.Object, p.key) {
 			return unsettled, nil
 		}
 		return equal, nil

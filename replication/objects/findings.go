@@ -24,6 +24,9 @@ type Findings struct {
 	History TargetHistory `json:"history,omitzero"`
 	// Conflicts are the versions that lost against the serving site, as "* STORE/KEY"; nil if there are none.
 	Conflicts *Kept `json:"conflicts,omitempty"`
+	// Arrived are the files that were written at the target while it was the source, and have reached the present source
+	// only since the change of the direction; nil if there are none.
+	Arrived *Kept `json:"arrived,omitempty"`
 	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
 	// have the files that were written there before. It is nil unless the dataset follows a service.
 	Collected map[string]time.Time `json:"collected,omitempty"`
@@ -35,8 +38,28 @@ const brief = 3
 // Brief returns the findings with the first keys of each list.
 func (f Findings) Brief() Findings {
 	f.Pending = f.Pending[:min(brief, len(f.Pending))]
-	f.Kept, f.Foreign, f.Conflicts = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief()
+	f.Kept, f.Foreign, f.Conflicts, f.Arrived = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief(), f.Arrived.brief()
 	return f
+}
+
+// Text returns the first keys, and the number of the others.
+func (k *Kept) Text() string {
+	first := slices.Clone(k.brief().First)
+	if more := k.Count - len(first); more > 0 {
+		first = append(first, fmt.Sprintf("%d more", more))
+	}
+	return words.And(first)
+}
+
+// plus returns the objects of both lists, or nil if there are none. k may be nil.
+func (k *Kept) plus(other Kept) *Kept {
+	if other.Count == 0 {
+		return k
+	}
+	if k != nil {
+		other = Kept{k.Count + other.Count, slices.Concat(k.First, other.First)}
+	}
+	return &Kept{other.Count, other.First[:min(sampled, len(other.First))]}
 }
 
 func (k *Kept) brief() *Kept {

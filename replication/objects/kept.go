@@ -165,6 +165,9 @@ func (r *Pass) Finish(s *Findings, err error) {
 	if r.kept != nil || err == nil {
 		s.Kept = r.kept
 	}
+	if r.collector != nil {
+		s.Arrived = s.Arrived.plus(r.collector.arrived)
+	}
 	if err != nil {
 		return
 	}

@@ -1,0 +1,62 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/appfolder"
+)
+
+// folders tests whether applications could use the copies in the folders of this node.
+func (d *doctor) folders() {
+	for _, f := range d.Settings.ApplicationFolders() {
+		d.startAll("folder of "+f.Dataset, func(ctx context.Context) []Finding {
+			state, omitted, err := appfolder.Inspect(ctx, f, math.MaxInt)
+			if err != nil && ctx.Err() == nil {
+				return []Finding{d.unreadable(err)}
+			}
+			findings := append([]Finding{d.usability(state)}, omissions(omitted, state.Owner)...)
+			if err != nil {
+				findings = append(findings, notTested("not all of its files were read in time", "raise --timeout"))
+			}
+			return findings
+		})
+	}
+}
+
+func (d *doctor) hasApplicationFolder(l replication.Location) bool {
+	path := d.Settings.Replication.LocalDirectory(l)
+	return slices.ContainsFunc(d.Settings.ApplicationFolders(), func(f appfolder.Folder) bool { return f.Path == path })
+}
+
+func (d *doctor) usability(s appfolder.State) Finding {
+	s.Node = string(d.Settings.Node.Name)
+	s.GivesAway = !d.running() || slices.ContainsFunc(d.Status.Folders, func(o appfolder.State) bool { return o.Node == s.Node && o.GivesAway })
+	if o, found := append(appfolder.States{s}, d.Status.Folders...).Obstacle(s); found {
+		return failed(o.Cause(), o.Next())
+	}
+	if !d.running() {
+		return notTested("the rights of the node and the folders of the other sites are not known", afterStart)
+	}
+	return passed("copies in %s belong to %s", s.Path, s.Owner)
+}
+
+func omissions(o appfolder.Omissions, owner string) (findings []Finding) {
+	warn := func(s appfolder.Sample, noun, effect, remedy string) {
+		if s.Count > 0 {
+			text := fmt.Sprintf("it has %s, such as %s: %s", words.Count(s.Count, noun), words.And(s.First), effect)
+			findings = append(findings, Finding{Result: Warning, Text: text, Remedy: remedy})
+		}
+	}
+	const absent, create = "a copy leaves them out", "create them at each site, if the application needs them"
+	warn(o.Links, "symbolic link", absent+", and the files behind them", create)
+	warn(o.EmptyFolders, "empty folder", absent, create)
+	warn(o.Special, "special file", absent, create)
+	warn(o.OtherOwners, "file", "they do not belong to "+owner+", but their copies get the owner of the top folder",
+		"give them to "+owner+", unless their owner does not matter")
+	return findings
+}

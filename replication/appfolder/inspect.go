@@ -1,0 +1,172 @@
+package appfolder
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/scloudstack/pharos/store"
+)
+
+// Folder is the top folder of a dataset at a site at which an application uses it, or would after a failover.
+type Folder struct {
+	Dataset string `json:"dataset"`
+	Site    string `json:"site"`
+	Path    string `json:"path"`
+}
+
+// State has the facts that decide whether an application can use a Folder. Users are names, or numbers if they have none.
+type State struct {
+	Folder
+	Node  string `json:"node"`
+	Owner string `json:"owner"` // of the top folder
+	// Foreign reports that Owner is neither root nor the user of the node.
+	Foreign bool `json:"foreign,omitempty"`
+	// Application is such a user that owns the top folder, or most of its entries; empty if there is none.
+	Application string `json:"application,omitempty"`
+	// Group is the group that all new files take, if it may write to the top folder and to all files of such users. A
+	// default ACL counts as the group "ACL".
+	Group     string `json:"group,omitempty"`
+	GivesAway bool   `json:"gives_away,omitempty"` // see store.CanGiveAway
+	// Withheld is a copy that still belongs to the node, although the top folder is Foreign; empty if there is none.
+	Withheld string `json:"withheld,omitempty"`
+}
+
+// Omissions are the entries of a folder that a copy leaves out, or gives another owner.
+type Omissions struct {
+	Links, EmptyFolders Sample
+	Special             Sample // devices, sockets and pipes
+	OtherOwners         Sample // than that of the top folder
+}
+
+// Sample is a number of entries, with the paths of the first ones.
+type Sample struct {
+	Count int
+	First []string
+}
+
+func (s *Sample) add(path string) {
+	const most = 3
+	if s.Count++; s.Count <= most {
+		s.First = append(s.First, path)
+	}
+}
+
+// inspection is a walk through a folder, level by level.
+type inspection struct {
+	State
+	Omissions
+	owner   int // of the top folder
+	left    int // number of entries that may still be read
+	queue   []string
+	entries int         // files and folders that were found
+	owned   map[int]int // the same by owner
+}
+
+// Inspect reads at most a number of entries below a folder, the upper ones first. It skips the folders that it may not
+// read: a copy reports those. If ctx ends, the results are those until then.
+func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) {
+	path, top, err := store.TopFolder(f.Path)
+	if err != nil {
+		return State{}, Omissions{}, err
+	}
+	in := &inspection{owner: ownerOf(top), left: most, queue: []string{"."}, owned: map[int]int{}}
+	in.State = State{Folder: f, Owner: userName(in.owner), Foreign: isForeign(in.owner), GivesAway: store.CanGiveAway()}
+	switch {
+	case top.Mode()&groupWrites == 0:
+	case store.HasDefaultACL(path):
+		in.Group = "ACL"
+	case top.Mode()&fs.ModeSetgid != 0:
+		in.Group = groupName(top)
+	}
+	for ; len(in.queue) > 0 && in.left > 0 && ctx.Err() == nil; in.queue = in.queue[1:] {
+		in.read(ctx, in.queue[0])
+	}
+	in.Application = in.application()
+	return in.State, in.Omissions, ctx.Err()
+}
+
+func (in *inspection) application() string {
+	if in.Foreign {
+		return in.Owner
+	}
+	for owner, n := range in.owned {
+		if isForeign(owner) && 2*n > in.entries {
+			return userName(owner)
+		}
+	}
+	return ""
+}
+
+func (in *inspection) read(ctx context.Context, folder string) {
+	f, err := os.OpenFile(filepath.Join(in.Path, folder), os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return
+	}
+	defer func() { _ = f.Close() }()
+	for first := true; err == nil && in.left > 0 && ctx.Err() == nil; first = false {
+		var entries []fs.FileInfo
+		if entries, err = f.Readdir(min(in.left, 1024)); first && errors.Is(err, io.EOF) && folder != "." {
+			in.EmptyFolders.add(folder)
+		}
+		in.left -= len(entries)
+		for _, e := range entries {
+			in.note(filepath.Join(folder, e.Name()), e)
+		}
+	}
+}
+
+func (in *inspection) note(path string, e fs.FileInfo) {
+	switch {
+	case path+"/" == store.Folder || path == "lost+found":
+		return
+	case e.Mode()&fs.ModeSymlink != 0:
+		in.Links.add(path)
+		return
+	case e.IsDir():
+		in.queue = append(in.queue, path)
+	case !e.Mode().IsRegular():
+		in.Special.add(path)
+		return
+	}
+	owner := ownerOf(e)
+	if owner != in.owner {
+		in.OtherOwners.add(path)
+	}
+	in.owned[owner]++
+	in.entries++
+	if isForeign(owner) && e.Mode()&groupWrites == 0 {
+		in.Group = ""
+	}
+	// Packages put files of root into the folders of their applications, such as .htaccess.
+	if in.Withheld == "" && in.Foreign && owner == os.Geteuid() && (owner != 0 || e.IsDir()) {
+		in.Withheld = path
+	}
+}
+
+const groupWrites fs.FileMode = 0o020
+
+func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+
+func isForeign(owner int) bool { return owner != 0 && owner != os.Geteuid() }
+
+func userName(id int) string {
+	if u, err := user.LookupId(strconv.Itoa(id)); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(id)
+}
+
+func groupName(info fs.FileInfo) string {
+	id := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid))
+	if g, err := user.LookupGroupId(id); err == nil {
+		return g.Name
+	}
+	return id
+}

@@ -1,0 +1,68 @@
+package appfolder
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// States are those of all nodes.
+type States []State
+
+// application returns the user of the application that writes a dataset, or "" if that is root or the user of the nodes.
+func (all States) application(dataset string) string {
+	if i := slices.IndexFunc(all, func(s State) bool { return s.Dataset == dataset && s.Application != "" }); i >= 0 {
+		return all[i].Application
+	}
+	return ""
+}
+
+// shareGroup reports whether the application and the nodes write through one group, at all sites of a dataset.
+func (all States) shareGroup(s State) bool {
+	return s.Group != "" && !slices.ContainsFunc(all, func(o State) bool { return o.Dataset == s.Dataset && o.Group != s.Group })
+}
+
+// Obstacle returns the reason why the application could not use the copies in a folder, if there is any.
+func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
+	chown := func(user string) string { return fmt.Sprintf("run chown -R %s: %s on %s", user, s.Path, s.Node) }
+	switch application := all.application(s.Dataset); {
+	case all.shareGroup(s):
+	case !s.Foreign && application != "" && application != s.Owner:
+		cause := fmt.Sprintf("%s on %s belongs to %s, so %s could not write to the copies in it", s.Path, s.Node, s.Owner, application)
+		return words.NewObstacle(cause, chown(application)), true
+	case s.Foreign && !s.GivesAway:
+		cause := fmt.Sprintf("%s may not give the copies in %s to %s", s.Node, s.Path, s.Owner)
+		return words.NewObstacle(cause, "install the output of pharos systemd on "+s.Node+", and restart that node"), true
+	case s.Withheld != "":
+		cause := fmt.Sprintf("%s on %s has copies that do not belong to %s, such as %q", s.Path, s.Node, s.Owner, s.Withheld)
+		return words.NewObstacle(cause, chown(s.Owner)), true
+	}
+	return words.Obstacle{}, false
+}
+
+// Obstacles returns those of a dataset at a site.
+func (all States) Obstacles(dataset, site string) (list []words.Obstacle) {
+	for _, s := range all {
+		if o, found := all.Obstacle(s); found && s.Dataset == dataset && s.Site == site {
+			list = append(list, o.Of(dataset))
+		}
+	}
+	return list
+}
+
+// Alarms returns the alarms about the folders of a node.
+func (all States) Alarms(node string) (list []policy.AlarmStatus) {
+	for _, s := range all {
+		if o, found := all.Obstacle(s); found && s.Node == node {
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmCopyUnusable, Severity: policy.Warning, Shared: true, Stage: 1,
+				Cause: "replication-unusable/" + s.Dataset + "/" + s.Site,
+				Title: fmt.Sprintf("the folder of %s at %s is not ready for its application", s.Dataset, s.Site), Detail: o.Cause(),
+				Advice: words.Capital(o.Next()), Command: "pharos doctor stores",
+			})
+		}
+	}
+	return list
+}

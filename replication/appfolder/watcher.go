@@ -1,0 +1,58 @@
+package appfolder
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/scloudstack/pharos/safeguard/supervise"
+)
+
+const (
+	inspectEvery = 10 * time.Second
+	// inspectedEntries keeps the cost of an inspection independent of the size of a folder. pharos doctor reads all.
+	inspectedEntries = 1000
+)
+
+// Watcher inspects the folders of a node again and again.
+type Watcher struct {
+	Node string
+
+	mu      sync.Mutex // guards the fields below
+	folders []Folder
+	states  States
+}
+
+// Set replaces the folders, from the next inspection on.
+func (w *Watcher) Set(folders []Folder) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.folders = folders
+}
+
+// States returns the results of the last inspection. The caller must not change them.
+func (w *Watcher) States() States {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.states
+}
+
+// Run inspects the folders until ctx ends. It can hang with their file system.
+func (w *Watcher) Run(ctx context.Context) error {
+	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
+		w.mu.Lock()
+		folders := w.folders
+		w.mu.Unlock()
+		var states States
+		for _, f := range folders {
+			if s, _, err := Inspect(ctx, f, inspectedEntries); err == nil { // otherwise the copy fails too, with an alarm
+				s.Node = w.Node
+				states = append(states, s)
+			}
+		}
+		w.mu.Lock()
+		w.states = states
+		w.mu.Unlock()
+	}
+	return nil
+}
