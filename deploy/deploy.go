@@ -13,6 +13,11 @@ var PostgreSQLAccounts string
 //go:embed databases/rebuild-postgresql
 var RebuildPostgreSQL string
 
+// DropIns has the drop-ins that 'pharos systemd' fills in.
+//
+//go:embed drop-ins/pharos/*.conf
+var DropIns embed.FS
+
 // Databases has the SQL scripts that 'pharos databases setup' runs.
 //
 //go:embed databases/*.sql

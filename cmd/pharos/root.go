@@ -96,7 +96,7 @@ Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially appli
 	}
 	add("inspect", a.statusCmd(), a.dashboardCmd(), a.explainCmd(), a.alarmCmd(), a.auditCmd(), a.zoneCmd(), a.replicationCmd(), a.linksCmd(), a.withPairRuns(a.databasesCmd()), a.bgpCmd(), a.versionCmd())
 	add("order", a.overrideCmd(), a.drainCmd(), a.undrainCmd(), a.returnCmd(), a.gateCmd(), a.siteCmd(), a.failoverCmd(), a.switchoverCmd(), a.failbackCmd(), a.planCmd(), a.drillCmd())
-	add("run", a.serveCmd(), a.checkCmd(), a.doctorCmd(), a.schemaCmd(), a.reloadCmd(), a.clusterCmd(), a.demoCmd(), a.completionCmd())
+	add("run", a.serveCmd(), a.checkCmd(), a.doctorCmd(), a.systemdCmd(), a.schemaCmd(), a.reloadCmd(), a.clusterCmd(), a.demoCmd(), a.completionCmd())
 	commandGroup(root)
 	root.SetHelpCommandGroupID("run")
 	root.CompletionOptions.DisableDefaultCmd = true

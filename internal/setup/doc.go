@@ -3,4 +3,6 @@
 //
 // Prepare only reads, and Apply makes the changes that the Report lists. The statements come from package database.
 // No goroutine outlasts a call.
+//
+// DropIn prepares the host instead: it returns the privileges that systemd must grant the node.
 package setup
