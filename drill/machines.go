@@ -128,7 +128,13 @@ func (x *execution) omitForMachines() {
 		if at, there := r.dataset.PlaceAt(string(x.plan.To)); there && at.Node != string(x.cfg.Node) {
 			elsewhere = append(elsewhere, at.Node)
 		}
-		x.omitIf(r.guest.transient.Stripped || r.choice.Machine.Devices > 0, "the host devices and shared folders of %s", r.dataset.Name)
+		parts := r.guest.transient.Omitted
+		if r.choice.Machine.Devices > 0 {
+			parts = words.Unique(append([]string{machine.HostDevices}, parts...))
+		}
+		for _, part := range parts {
+			x.omitIf(true, "the %s of %s", part, r.dataset.Name)
+		}
 	}
 	x.omitIf(len(elsewhere) > 0, "the hypervisor of %s", words.And(words.Unique(elsewhere)))
 }
@@ -137,7 +143,11 @@ func (x *execution) omitForMachines() {
 func (x *execution) prepareMachine(ctx context.Context, r *restore) (replication.Prepared, error) {
 	ctx, cancel := supervise.WithStallLimit(ctx, x.plan.Timeout)
 	defer cancel()
-	return replication.Prepared{Size: r.choice.Size, Warnings: r.choice.Machine.Warnings(r.guest.place)}, r.guest.prepare(ctx)
+	err := r.guest.prepare(ctx)
+	needs := *r.choice.Machine
+	needs.Files, needs.Resources = nil, nil // they are checked now
+	warnings := append(machine.Host{}.Warnings(needs, r.guest.place), r.guest.transient.Changes...)
+	return replication.Prepared{Size: r.choice.Size, Warnings: warnings}, err
 }
 
 // assignCables gives each machine its part of the sandbox's cables.

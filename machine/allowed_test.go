@@ -193,7 +193,7 @@ func TestDisguisedElementsAreRemoved(t *testing.T) {
 			t.Errorf("%s: %v", c.elements, err)
 			continue
 		}
-		SetOrigin(d, Origin{"web", "run-1"})
+		SetOrigin(d, Origin{Dataset: "web", Run: "run-1"})
 		if text := marshal(t, d); strings.Contains(text, "evil") {
 			t.Errorf("%s has become:\n%s", c.elements, text)
 		}
@@ -221,7 +221,7 @@ func TestGuestKeepsDevicesThatLoseTheirHostSide(t *testing.T) {
 }
 
 func TestDryRunNamesRemovedElements(t *testing.T) {
-	needs, err := NeedsOf(machineWith("os", "<kernel>/k</kernel><future/></os><seclabel/><os>"), nil)
+	needs, err := NeedsOf(machineWith("os", "<kernel>/k</kernel><future/></os><seclabel/><os>"), func(string) bool { return true }, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,7 +231,7 @@ func TestDryRunNamesRemovedElements(t *testing.T) {
 	}{
 		{nil, "loses os/kernel, os/future and seclabel,", "may not work without os/kernel and os/future"},
 		{[]string{"os/kernel", "os/future"}, "loses seclabel,", ""},
-		{[]string{"os/kernel", "os/future", "seclabel"}, "", ""},
+		{[]string{"os/kernel", "os/future", "seclabel"}, "it needs /k on the hypervisor", ""},
 	} {
 		at, obstacle := Place{Allow: c.allow}, ""
 		for _, o := range (Host{}).Obstacles("web", *needs, at) {
@@ -239,7 +239,7 @@ func TestDryRunNamesRemovedElements(t *testing.T) {
 				obstacle += o.Cause()
 			}
 		}
-		for _, pair := range [][2]string{{strings.Join(needs.Warnings(at), "\n"), c.warning}, {obstacle, c.obstacle}} {
+		for _, pair := range [][2]string{{strings.Join(Host{}.Warnings(*needs, at), "\n"), c.warning}, {obstacle, c.obstacle}} {
 			if found, want := pair[0], pair[1]; !strings.Contains(found, want) || want == "" && found != "" {
 				t.Errorf("with allow %q, found %q, expected %q", c.allow, found, want)
 			}
@@ -259,7 +259,7 @@ func TestVariablesCannotNameAFile(t *testing.T) {
 	}
 	// Prepare must fail before it uses the hypervisor.
 	stored := &Stored{Definition: installedMachine, Variables: []byte("QFI\xfb\x00\x00\x00\x02\x01")}
-	if _, err := Prepare(nil, stored, Place{}, "web.run-1", "/export"); err == nil {
+	if _, err := Prepare(nil, stored, Place{}, Home{}, "web.run-1", "/export"); err == nil {
 		t.Error("expected an error")
 	}
 }

@@ -43,6 +43,8 @@ type Source struct {
 	URI       URI
 	Name      string
 	SkipDisks []string
+	// NoCheckpoints leaves no bitmaps in the images, and deletes those of the series. Each disk is then read in full.
+	NoCheckpoints bool
 	// Series is part of the names of the checkpoints. Each target has its own.
 	Series string
 	// Folder has the sockets and scratch files. It is in the node's data folder, which QEMU must be able to search.
@@ -55,7 +57,7 @@ type Source struct {
 // Base is the state of a machine in a recovery point.
 type Base struct {
 	Checkpoint string            // "" if no disk can have a bitmap
-	Images     map[string]string // by device
+	Images     map[string]string // by device: the image and its backing stores, one in each line
 }
 
 // Snapshot is the state of a machine at one instant.
@@ -222,6 +224,9 @@ func (b *backup) chooseDisks(s *Snapshot, disks []libvirtxml.DomainDisk, base Ba
 			b.checkpoints.devices = append(b.checkpoints.devices, d.Target.Dev)
 		}
 	}
+	if b.NoCheckpoints {
+		base.Checkpoint, b.keep = "", ""
+	}
 	if err := b.checkpoints.keepOnly(base.Checkpoint); err != nil {
 		return nil, err
 	}
@@ -233,15 +238,14 @@ func (b *backup) chooseDisks(s *Snapshot, disks []libvirtxml.DomainDisk, base Ba
 	for _, d := range disks {
 		device := d.Target.Dev
 		reason := faults[device]
-		isFormer := func(l *libvirtxml.DomainDiskSource) bool { return imageName(l) == base.Images[device] }
 		switch {
-		case !slices.Contains(b.checkpoints.devices, device), reason != "" && !b.checkpoints.canTrack(device):
+		case b.NoCheckpoints, !slices.Contains(b.checkpoints.devices, device), reason != "" && !b.checkpoints.canTrack(device):
 			reason = NoBitmaps
-		case reason == "" && !slices.ContainsFunc(layers(d), isFormer): // the bitmaps of all disks have the same name
+		case reason == "" && !endsWith(chainOf(d), base.Images[device]): // the bitmaps of all disks have the same name
 			reason = OtherImage
 		}
 		if reason != NoBitmaps {
-			tracked, s.Base.Images[device] = append(tracked, device), imageName(d.Source)
+			tracked, s.Base.Images[device] = append(tracked, device), chainOf(d)
 		}
 		s.Disks = append(s.Disks, SnapshotDisk{Device: device, Reason: reason})
 	}

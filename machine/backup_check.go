@@ -65,6 +65,7 @@ type Limits struct {
 	WithoutBitmap []string          // devices that are not in the format qcow2
 	UnknownSkips  []string          // names in skip_disks that are no disk
 	Checkpoints   map[string]string // the series of each checkpoint of Pharos, by its name
+	Snapshots     int32             // internal ones, to which libvirt can't revert while there is a checkpoint
 	Variables     string            // the file with the UEFI variables, or ""
 }
 
@@ -76,6 +77,9 @@ func (m Machine) BackupLimits(skip []string) (l Limits, err error) {
 	}
 	names, err := m.checkpointNames()
 	if err != nil {
+		return l, err
+	}
+	if l.Snapshots, err = m.snapshots(); err != nil {
 		return l, err
 	}
 	l.Checkpoints = map[string]string{}

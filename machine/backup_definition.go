@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"libvirt.org/go/libvirtxml"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // definitionWith returns the definition for the next start, but with the disks of the running machine. An operator can
@@ -70,7 +72,7 @@ func readVariables(d *libvirtxml.Domain) ([]byte, error) {
 // hasAgent reports whether a guest agent is connected, according to the definition of the running machine.
 func hasAgent(live *libvirtxml.Domain) bool {
 	return slices.ContainsFunc(live.Devices.Channels, func(c libvirtxml.DomainChannel) bool {
-		return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == agentChannel && c.Target.VirtIO.State == "connected"
+		return isAgent(c) && c.Target.VirtIO.State == "connected"
 	})
 }
 
@@ -84,6 +86,14 @@ func layers(d libvirtxml.DomainDisk) []*libvirtxml.DomainDiskSource {
 	}
 	return all
 }
+
+// chainOf names the image of a disk and its backing stores. Another backing store changes its content, but not its bitmap.
+func chainOf(d libvirtxml.DomainDisk) string {
+	return strings.Join(words.Each(layers(d), imageName), "\n")
+}
+
+// endsWith reports whether a chain is a former one, or has only got external snapshots since.
+func endsWith(chain, former string) bool { return strings.HasSuffix("\n"+chain, "\n"+former) }
 
 // imageName identifies an image on its host.
 func imageName(s *libvirtxml.DomainDiskSource) string {

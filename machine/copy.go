@@ -196,7 +196,7 @@ func (e *Export) complete(m Machine, live *libvirtxml.Domain, remote []string) e
 			delete(e.flushed, name)
 			continue
 		}
-		if e.flushed[name] || fileOf(disk) == "" || isDrive(disk) {
+		if e.flushed[name] || fileOf(disk) == "" || isDrive(disk) || !isQcow2(disk) {
 			continue
 		}
 		if err := m.flush(disk.Source.Index); err != nil {

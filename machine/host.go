@@ -29,15 +29,20 @@ type Needs struct {
 	Interfaces int `json:"interfaces,omitempty"`
 	// Unlisted names the elements that stay only at a place that allows them. Prepare does not rely on it.
 	Unlisted []string `json:"unlisted,omitempty"`
+	// Files are those of the host that some of these elements name, by element. Only Prepare can look for them.
+	Files     map[string]string `json:"files,omitempty"`
+	Firmware  *Firmware         `json:"firmware,omitempty"` // nil unless the definition names a UEFI
+	Resources []Resource        `json:"resources,omitempty"`
 }
 
-// NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk.
-func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
+// NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk, and
+// variables is the size of its UEFI variables in bytes.
+func NeedsOf(definition string, stored func(disk string) bool, variables int) (*Needs, error) {
 	d, err := parseDefinition(definition)
 	if err != nil {
 		return nil, err
 	}
-	_, unlisted, err := parseAllowed(definition, nil)
+	kept, unlisted, err := portable(definition, Place{}, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -46,6 +51,8 @@ func NeedsOf(definition string, stored func(disk string) bool) (*Needs, error) {
 		UUID: d.UUID, Type: d.Type, Arch: d.OS.Type.Arch, Model: d.OS.Type.Machine, Memory: uint64(d.Memory.Value) << 10, // libvirt writes KiB
 		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0, Unlisted: unlisted[:min(len(unlisted), maxUnlisted)],
 	}
+	n.Files, n.Firmware = readFiles(d), firmwareOf(d, variables)
+	eachResource(kept, func(r Resource, _ func()) { n.Resources = words.Unique(append(n.Resources, r)) })
 	n.Interfaces = len(slices.DeleteFunc(slices.Clone(d.Devices.Interfaces), isPassedThrough))
 	for _, nic := range d.Devices.Interfaces {
 		switch name, device := networkOf(nic); {
@@ -70,18 +77,46 @@ func (n Needs) removed(at Place) []string {
 	return only(n.Unlisted, func(name string) bool { return !slices.Contains(at.Allow, name) })
 }
 
-// Warnings returns the parts of the machine that it will lack at a place.
-func (n Needs) Warnings(at Place) (all []string) {
+// Warnings returns the parts of the machine that it will lack at a place of the host, or that are replaced there.
+func (h Host) Warnings(n Needs, at Place) (all []string) {
+	unlessAtHome := ""
+	if slices.ContainsFunc(h.Machines, func(m Identity) bool { return m.UUID == n.UUID }) {
+		unlessAtHome = " (unless its present definition there has that)"
+	}
 	if removed := n.removed(at); len(removed) > 0 {
-		all = append(all, "its definition loses "+words.And(removed)+", which can give access to the host: see the key allow of its place")
+		all = append(all, "its definition loses "+words.And(removed)+unlessAtHome+", which can give access to the host: see the key allow of its place")
 	}
 	if len(n.Skipped) > 0 {
-		all = append(all, "the machine starts without "+words.And(n.Skipped)+", which the recovery point does not have")
+		all = append(all, "the machine starts without "+words.And(n.Skipped)+unlessAtHome+", which the recovery point does not have")
 	}
 	if n.TPM {
 		all = append(all, "the state of its TPM is not stored: keep the recovery keys of encrypted disks at hand")
 	}
+	if n.Firmware != nil {
+		if f, found := h.firmwareFor(*n.Firmware); found && f.Code != n.Firmware.Code {
+			all = append(all, n.Firmware.replacedBy(f))
+		}
+	}
+	for _, r := range h.lacking(n, at) {
+		if r.remedy(at) == "" {
+			all = append(all, r.lack())
+		}
+	}
+	var files []string
+	for _, element := range at.Allow {
+		if path := n.Files[element]; path != "" {
+			files = append(files, path)
+		}
+	}
+	if len(files) > 0 {
+		all = append(all, "it needs "+words.And(files)+" on the hypervisor, which only a drill or the step sync checks")
+	}
 	return all
+}
+
+// lacking returns the resources that the host lacks for a machine.
+func (h Host) lacking(n Needs, at Place) []Resource {
+	return only(n.Resources, func(r Resource) bool { return h.lacks(r, cmp.Or(at.Memory, n.Memory)) })
 }
 
 // Host has the facts about a hypervisor that decide whether it can start a machine.
@@ -93,6 +128,11 @@ type Host struct {
 	Bridges  []string        `json:"bridges,omitempty"` // and other network devices
 	Archs    map[string]Arch `json:"archs,omitempty"`
 	Machines []Identity      `json:"machines,omitempty"`
+
+	Resources     []Resource `json:"resources"`                   // nil if the node has an earlier release, which has none of the fields below
+	HugeMemory    uint64     `json:"huge_memory_bytes,omitempty"` // free
+	Firmware      []Firmware `json:"firmware,omitempty"`
+	FirmwareFiles []string   `json:"firmware_files,omitempty"`
 }
 
 // Pool is a storage pool.
@@ -146,7 +186,13 @@ func Inspect(h *Hypervisor, measured ...string) (Host, error) {
 	}
 	var poolsErr error
 	host.Pools, poolsErr = Pools(h, measured...)
+	host.inspectResources(h)
 	return host, errors.Join(machinesErr, devicesErr, poolsErr)
+}
+
+func (h *Host) inspectResources(from *Hypervisor) {
+	h.HugeMemory, h.Firmware, h.FirmwareFiles = freeHugeMemory(), installedFirmware(), firmwareFiles()
+	h.Resources = resourcesOf(from)
 }
 
 // Pools returns the active storage pools by their names. See Inspect for measured.
@@ -200,6 +246,13 @@ func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
 	add(n.Devices > 0, false, "the machine has "+words.Count(n.Devices, "passed-through device")+", which it would lose", "remove that from the machine")
 	lost := only(n.removed(at), essential.MatchString)
 	add(len(lost) > 0, false, "the machine may not work without "+words.And(lost), "remove that from the machine, or add it to allow in its place")
+	if f := n.Firmware; f != nil {
+		_, found := h.firmwareFor(*f)
+		add(!found, true, f.lack(), "copy that file to it from the source")
+	}
+	for _, r := range h.lacking(n, at) {
+		add(r.remedy(at) != "", false, r.lack(), r.remedy(at))
+	}
 	for _, m := range h.Machines {
 		add(m.Name == name && m.UUID != n.UUID && m.Active, true, "another machine with the name "+name+" runs there", "shut it down")
 		add(m.Name != name && m.UUID == n.UUID, true, "the machine "+m.Name+" there has the same UUID", "run virsh domrename "+m.Name+" "+name)

@@ -261,6 +261,10 @@ func (m Machine) checkpointNames() ([]string, error) {
 	return names, err
 }
 
+func (m Machine) snapshots() (int32, error) {
+	return m.rpc.DomainSnapshotNum(m.domain, uint32(libvirt.DomainSnapshotListInternal))
+}
+
 func (m Machine) createCheckpoint(checkpoint string) error {
 	_, err := m.rpc.DomainCheckpointCreateXML(m.domain, checkpoint, 0)
 	return err
@@ -387,6 +391,48 @@ func (h *Hypervisor) networks() (names []string, err error) {
 		names = append(names, n.Name)
 	}
 	return names, err
+}
+
+// machineCapabilities returns those of the default emulator.
+func (h *Hypervisor) machineCapabilities() (*libvirtxml.DomainCaps, error) {
+	text, err := h.rpc.ConnectGetDomainCapabilities(nil, nil, nil, nil, 0)
+	if err != nil {
+		return nil, err
+	}
+	c := new(libvirtxml.DomainCaps)
+	return c, c.Unmarshal(text)
+}
+
+// filters returns the names of the network filters. A daemon without that driver has none.
+func (h *Hypervisor) filters() (names []string) {
+	all, _, _ := h.rpc.ConnectListAllNwfilters(1, 0)
+	for _, f := range all {
+		names = append(names, f.Name)
+	}
+	return names
+}
+
+// secrets returns the UUIDs and the usages of the secrets that can encrypt a volume.
+func (h *Hypervisor) secrets() (names []string, err error) {
+	all, _, err := h.rpc.ConnectListAllSecrets(1, 0)
+	for _, s := range all {
+		switch libvirt.SecretUsageType(s.UsageType) {
+		case libvirt.SecretUsageTypeNone:
+			names = append(names, uuidText(s.UUID))
+		case libvirt.SecretUsageTypeVolume:
+			names = append(names, uuidText(s.UUID), s.UsageID)
+		}
+	}
+	return names, err
+}
+
+// secretUUID returns the UUID of a secret that a disk may name by its usage.
+func (h *Hypervisor) secretUUID(s libvirtxml.DomainDiskSecret) string {
+	if s.UUID != "" {
+		return s.UUID
+	}
+	found, _ := h.rpc.SecretLookupByUsage(int32(libvirt.SecretUsageTypeVolume), s.Usage) // the use of a wrong UUID fails
+	return uuidText(found.UUID)
 }
 
 // availableMemory returns the bytes of the host's memory that are free or used as a cache.

@@ -12,6 +12,8 @@ import (
 type Origin struct {
 	Dataset string `xml:"dataset,attr"`
 	Run     string `xml:"run,attr"`
+	// AtHome reports that the parts of the definition that use the host come from a Home.
+	AtHome bool `xml:"home,attr,omitempty"`
 }
 
 type originElement struct {

@@ -30,23 +30,43 @@ func isDrive(disk libvirtxml.DomainDisk) bool {
 	return disk.Device == "cdrom" || disk.Device == "floppy"
 }
 
-// replaceDisks gives each disk its volume in paths, above the export at socket. Drives become empty. Other disks are removed.
-func replaceDisks(d *libvirtxml.Domain, paths map[string]string, socket string) {
+// removeSources removes the images of all disks. Drives become empty. Other disks are removed unless they are stored.
+func removeSources(d *libvirtxml.Domain, stored func(disk string) bool) {
 	var disks []libvirtxml.DomainDisk
 	for _, disk := range d.Devices.Disks {
+		encryption := encryptionOf(disk)
 		disk.Source, disk.BackingStore, disk.Auth, disk.Encryption, disk.Mirror = nil, nil, nil, nil, nil
-		if path := paths[disk.Target.Dev]; path != "" {
-			disk.Device, disk.RawIO, disk.SGIO, disk.Shareable, disk.Transient = "disk", "", "", nil, nil
-			disk.Driver = cmp.Or(disk.Driver, new(libvirtxml.DomainDiskDriver))
-			disk.Driver.Name, disk.Driver.Type, disk.Driver.ErrorPolicy, disk.Driver.RErrorPolicy = "qemu", "qcow2", "stop", "stop"
-			disk.Source = &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: path}}
-			disk.BackingStore = backingStore(disk.Target.Dev, socket)
+		if stored(disk.Target.Dev) {
+			disk.Device, disk.RawIO, disk.SGIO, disk.Shareable, disk.Transient, disk.Encryption = "disk", "", "", nil, nil, encryption
 		} else if !isDrive(disk) {
 			continue
 		}
 		disks = append(disks, disk)
 	}
 	d.Devices.Disks = disks
+}
+
+// encryptionOf returns the encryption for a new image of a disk, or nil if its present image has none. libvirt has two
+// places for it, and several formats.
+func encryptionOf(disk libvirtxml.DomainDisk) *libvirtxml.DomainDiskEncryption {
+	e := disk.Encryption
+	for _, image := range layers(disk) { // the image of a snapshot can be in clear text
+		if image != nil {
+			e = cmp.Or(e, image.Encryption)
+		}
+	}
+	if e == nil || len(e.Secrets) == 0 {
+		return nil
+	}
+	return &libvirtxml.DomainDiskEncryption{Format: "luks", Secrets: e.Secrets[:1]}
+}
+
+// attach gives a disk its volume, above the export at socket.
+func attach(disk *libvirtxml.DomainDisk, volume, socket string) {
+	disk.Driver = cmp.Or(disk.Driver, new(libvirtxml.DomainDiskDriver))
+	disk.Driver.Name, disk.Driver.Type, disk.Driver.ErrorPolicy, disk.Driver.RErrorPolicy = "qemu", "qcow2", "stop", "stop"
+	disk.Source = &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: volume}, Encryption: disk.Encryption}
+	disk.Encryption, disk.BackingStore = nil, backingStore(disk.Target.Dev, socket)
 }
 
 func backingStore(disk, socket string) *libvirtxml.DomainDiskBackingStore {
@@ -69,6 +89,11 @@ func (at Place) apply(d *libvirtxml.Domain) {
 	}
 	if _, err := os.Stat(d.Devices.Emulator); err != nil { // distributions differ; libvirt then chooses
 		d.Devices.Emulator = ""
+	}
+	for i, rng := range d.Devices.RNGs {
+		if b := rng.Backend; b != nil && b.Random != nil && b.Random.Device == "/dev/hwrng" { // few hosts let QEMU read it
+			d.Devices.RNGs[i].Backend = builtinRandom()
+		}
 	}
 	if t := d.CPUTune; t != nil {
 		t.VCPUPin, t.EmulatorPin, t.IOThreadPin = nil, nil, nil

@@ -27,12 +27,12 @@ const largeMachine = `<domain type='kvm'><name>web</name><uuid>u-1</uuid>
 <tpm><backend type='emulator'/></tpm></devices></domain>`
 
 func TestDefinitionForAPlace(t *testing.T) {
-	d, err := parseDefinition(largeMachine)
+	at := Place{Networks: map[string]string{"br-city": "br-remote"}, CPUs: 2, Memory: 1 << 30}
+	d, _, err := portable(largeMachine, at, func(disk string) bool { return disk == "vda" })
 	if err != nil {
 		t.Fatal(err)
 	}
-	replaceDisks(d, map[string]string{"vda": "/pool/web.run.vda.qcow2"}, "/exports/1")
-	Place{Networks: map[string]string{"br-city": "br-remote"}, CPUs: 2, Memory: 1 << 30}.apply(d)
+	attach(&d.Devices.Disks[0], "/pool/web.run.vda.qcow2", "/exports/1")
 	Rename(d, "copy", "")
 	text, _ := d.Marshal()
 	for _, wanted := range []string{
@@ -51,11 +51,11 @@ func TestDefinitionForAPlace(t *testing.T) {
 }
 
 func TestObstaclesOfAHost(t *testing.T) {
-	needs, err := NeedsOf(largeMachine, func(disk string) bool { return disk == "vda" })
+	needs, err := NeedsOf(largeMachine, func(disk string) bool { return disk == "vda" }, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found := strings.Join(needs.Warnings(Place{}), "\n"); !strings.Contains(found, "without vdb,") || !strings.Contains(found, "TPM") {
+	if found := strings.Join(Host{}.Warnings(*needs, Place{}), "\n"); !strings.Contains(found, "without vdb,") || !strings.Contains(found, "TPM") {
 		t.Errorf("found the warnings %q", found)
 	}
 	for want, change := range map[string]func(*Host){

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 
 	"libvirt.org/go/libvirtxml"
@@ -17,31 +18,89 @@ type Cable struct {
 // agentChannel is the name of the port of the guest agent.
 const agentChannel = "org.qemu.guest_agent.0"
 
+// HostDevices is a part in Transient.Omitted.
+const HostDevices = "host devices and shared folders"
+
 // Transient is the copy of a machine for a drill. It has a name and a UUID of its own, and can't reach production.
 type Transient struct {
-	Stripped bool // devices or shared folders of the host were removed
+	Changes []string // see Prepared
+	// Omitted names the parts in which it differs further from the machine of a real run, beside its networks.
+	Omitted []string
 
 	definition *libvirtxml.Domain
+	real       string // the definition of a real run, for Try; "" if that could harm the host
 }
 
 // PrepareTransient is Prepare for a Transient. The name is also the prefix of its volumes. It needs a cable for each of
 // Needs.Interfaces.
 func PrepareTransient(h *Hypervisor, s *Stored, at Place, name, socket string, cables []Cable) (Transient, error) {
-	d, err := Prepare(h, s, at, name, socket)
+	p, err := Prepare(h, s, at, Home{}, name, socket)
 	if err != nil {
 		return Transient{}, err
 	}
+	d := p.Definition
 	if n := len(d.Devices.Interfaces); n > len(cables) { // Prepare may have removed some
 		return Transient{}, fmt.Errorf("found %d network interfaces, expected at most %d", n, len(cables))
 	}
-	t := Transient{Stripped: usesHost(d), definition: d}
+	t := Transient{Changes: p.Changes, Omitted: omittedParts(d), definition: d}
+	if _, unlisted, _ := parseAllowed(s.Definition, nil); !slices.ContainsFunc(unlisted, at.allowsBeyondPorts) {
+		t.real, err = withoutPorts(*d)
+	} else {
+		t.Omitted = append(t.Omitted, "own definition")
+	}
 	Rename(d, name, "")
 	isolate(d, cables)
-	return t, nil
+	return t, err
 }
 
-// Start boots the machine. libvirt ends it when the connection is closed.
-func (t Transient) Start(h *Hypervisor) error { return h.createTransient(t.definition) }
+// harmless matches the elements that a paused copy only reads, and those that withoutPorts replaces.
+var harmless = regexp.MustCompile(`^(os/|devices/(serial|console|channel)=)`)
+
+func (at Place) allowsBeyondPorts(element string) bool {
+	return slices.Contains(at.Allow, element) && !harmless.MatchString(element)
+}
+
+// withoutPorts returns a definition without the files and sockets of its ports, which its original may be using.
+func withoutPorts(d libvirtxml.Domain) (string, error) {
+	devices := *d.Devices
+	devices.Serials, devices.Consoles, devices.Channels = nil, nil, nil
+	isolateConsoles(d.Devices, &devices)
+	d.Devices, d.MemoryBacking = &devices, nil // huge pages are reserved for real machines
+	return d.Marshal()
+}
+
+// Start boots the machine. libvirt ends it when the connection is closed. First it tries the definition of a real run, so
+// that no drill passes only because of its own changes.
+func (t Transient) Start(h *Hypervisor) error {
+	if t.real != "" {
+		if err := Try(h, t.real, t.definition.Name); err != nil {
+			return fmt.Errorf("it would not start in a real run: %w", err)
+		}
+	}
+	return h.createTransient(t.definition)
+}
+
+// omittedParts returns Transient.Omitted: the parts of a definition that isolate removes or replaces.
+func omittedParts(d *libvirtxml.Domain) (parts []string) {
+	note := func(part string, present bool) {
+		if present {
+			parts = append(parts, part)
+		}
+	}
+	v := d.Devices
+	usesPath := func(s *libvirtxml.DomainChardevSource, log *libvirtxml.DomainChardevLog) bool {
+		return log != nil || s != nil && s.Pty == nil
+	}
+	note(HostDevices, usesHost(d))
+	note("serial ports", slices.ContainsFunc(v.Serials, func(s libvirtxml.DomainSerial) bool { return usesPath(s.Source, s.Log) }))
+	note("channels", slices.ContainsFunc(v.Channels, func(c libvirtxml.DomainChannel) bool { return !isAgent(c) }))
+	note("remote display", len(v.Graphics) > 0)
+	note("sound", len(v.Sounds) > 0)
+	note("memory backing", d.MemoryBacking != nil)
+	note("limits on processors", d.CPUTune != nil)
+	note("security labels", len(d.SecLabel) > 0)
+	return parts
+}
 
 // RemoveTransient ends a Transient if it is running, and deletes its volumes. It leaves a persistent machine alone.
 func RemoveTransient(h *Hypervisor, name, pool string) error {
@@ -153,11 +212,15 @@ func isolateConsoles(from, to *libvirtxml.DomainDeviceList) {
 		to.Consoles = append(to.Consoles, libvirtxml.DomainConsole{Source: pty, Target: c.Target, Address: c.Address})
 	}
 	for _, c := range from.Channels {
-		if t := c.Target; t != nil && t.VirtIO != nil && t.VirtIO.Name == agentChannel {
+		if isAgent(c) {
 			socket := &libvirtxml.DomainChardevSource{UNIX: &libvirtxml.DomainChardevSourceUNIX{Mode: "bind"}}
-			to.Channels = append(to.Channels, libvirtxml.DomainChannel{Source: socket, Target: t, Address: c.Address})
+			to.Channels = append(to.Channels, libvirtxml.DomainChannel{Source: socket, Target: c.Target, Address: c.Address})
 		}
 	}
+}
+
+func isAgent(c libvirtxml.DomainChannel) bool {
+	return c.Target != nil && c.Target.VirtIO != nil && c.Target.VirtIO.Name == agentChannel
 }
 
 // usesHost reports whether a definition has devices, folders or files of its host, which isolate removes.

@@ -1,10 +1,10 @@
 package machine
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,48 +17,69 @@ const (
 	variablesSuffix = ".nvram"
 )
 
+// Prepared is the result of Prepare.
+type Prepared struct {
+	Definition *libvirtxml.Domain
+	Changes    []string // describe the things that the host lacks, and their replacements
+	AtHome     bool     // it has the parts of its Home
+}
+
 // Prepare creates the empty volumes PREFIX.DISK.qcow2 and the UEFI variables PREFIX.nvram in the pool of a place. It returns
 // the definition of a machine that reads the rest of its disks from the Export at socket. Earlier volumes with that prefix
-// are replaced, unless a machine uses them. The definition has only allowed elements: no other function may give a stored
-// definition to libvirt.
-func Prepare(h *Hypervisor, s *Stored, at Place, prefix, socket string) (*libvirtxml.Domain, error) {
+// are replaced, unless a machine uses them. The definition has only allowed elements, and those of home: no other function
+// may give a stored definition to libvirt.
+func Prepare(h *Hypervisor, s *Stored, at Place, home Home, prefix, socket string) (p Prepared, err error) {
 	if len(socket) > longestSocket {
-		return nil, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
+		return p, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
 	}
-	d, _, err := parseAllowed(s.Definition, at.Allow)
+	d, _, err := portable(s.Definition, at, s.has)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
 	if namesFile(s.Variables) {
-		return nil, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
+		return p, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
+	}
+	p.AtHome = home.complete(d, at)
+	var host Host
+	host.inspectResources(h)
+	if p.Changes, err = host.adapt(d, len(s.Variables)); err != nil {
+		return p, err
 	}
 	if err := DeleteVolumes(h, at.Pool, prefix); err != nil {
-		return nil, err
+		return p, err
 	}
-	paths := map[string]string{}
-	for _, disk := range slices.Sorted(maps.Keys(s.Disks)) {
-		// libvirt's default format, 0.10, has no bitmaps for backups.
-		v := newVolume(prefix+"."+disk+diskSuffix, "qcow2", s.Disks[disk].Size())
-		v.Target.Compat = "1.1"
-		if paths[disk], err = h.createVolume(at.Pool, v, nil); err != nil {
-			return nil, fmt.Errorf("create %s in pool %s: %w", v.Name, at.Pool, err)
+	p.Definition = d
+	return p, createVolumes(h, s, d, at.Pool, prefix, socket)
+}
+
+func (s *Stored) has(disk string) bool { return s.Disks[disk] != nil }
+
+// createVolumes creates those of a definition, and enters them there.
+func createVolumes(h *Hypervisor, s *Stored, d *libvirtxml.Domain, pool, prefix, socket string) (err error) {
+	for i, disk := range d.Devices.Disks {
+		if !s.has(disk.Target.Dev) {
+			continue
 		}
-	}
-	if d.OS.NVRam != nil { // its path may belong to another machine here
-		d.OS.NVRam.NVRam, d.OS.NVRam.Source = "", nil
+		v := newVolume(prefix+"."+disk.Target.Dev+diskSuffix, "qcow2", s.Disks[disk.Target.Dev].Size())
+		v.Target.Compat = "1.1" // libvirt's default format, 0.10, has no bitmaps for backups
+		if e := disk.Encryption; e != nil {
+			key := &libvirtxml.StorageEncryptionSecret{Type: "passphrase", UUID: h.secretUUID(e.Secrets[0])}
+			v.Target.Encryption = &libvirtxml.StorageEncryption{Format: e.Format, Secret: key}
+		}
+		path, err := h.createVolume(pool, v, nil)
+		if err != nil {
+			return fmt.Errorf("create %s in pool %s: %w", v.Name, pool, err)
+		}
+		attach(&d.Devices.Disks[i], path, socket)
 	}
 	if s.Variables != nil {
 		v := newVolume(prefix+variablesSuffix, "raw", int64(len(s.Variables)))
-		if d.OS.NVRam == nil {
-			d.OS.NVRam = new(libvirtxml.DomainNVRam)
-		}
-		if d.OS.NVRam.NVRam, err = h.createVolume(at.Pool, v, s.Variables); err != nil {
-			return nil, fmt.Errorf("create %s in pool %s: %w", v.Name, at.Pool, err)
+		d.OS.NVRam = cmp.Or(d.OS.NVRam, new(libvirtxml.DomainNVRam))
+		if d.OS.NVRam.NVRam, err = h.createVolume(pool, v, s.Variables); err != nil {
+			return fmt.Errorf("create %s in pool %s: %w", v.Name, pool, err)
 		}
 	}
-	replaceDisks(d, paths, socket)
-	at.apply(d)
-	return d, nil
+	return nil
 }
 
 // namesFile reports whether an image is in the format qcow2, and has a backing file or an external data file. QEMU would

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -72,7 +73,7 @@ func (w workspace) lock(ctx context.Context, queued func()) (*os.File, error) {
 	}
 }
 
-// QEMUGroup returns the group of the machines' processes, or that of this process if libvirt does not set any.
+// QEMUGroup returns the group of the machines' processes, which is that of libvirt unless it sets another one.
 func (h *Hypervisor) QEMUGroup() (int, error) {
 	c, err := h.hostCapabilities()
 	if err != nil {
@@ -84,7 +85,24 @@ func (h *Hypervisor) QEMUGroup() (int, error) {
 			return strconv.Atoi(group)
 		}
 	}
-	return os.Getgid(), nil
+	if os.Getuid() != 0 { // only root can reach the session of another user
+		return os.Getgid(), nil
+	}
+	return h.daemonGroup()
+}
+
+func (h *Hypervisor) daemonGroup() (group int, err error) {
+	raw, err := h.conn.(*net.UnixConn).SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	closed := raw.Control(func(fd uintptr) {
+		var peer *unix.Ucred
+		if peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			group = int(peer.Gid)
+		}
+	})
+	return group, errors.Join(closed, err)
 }
 
 // shareFolder creates a folder of this user, and gives it a mode and the group of QEMU.

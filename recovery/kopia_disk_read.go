@@ -63,32 +63,35 @@ type span struct {
 	run    atomic.Int64 // spans that were read in a row, up to this one; 0 until it is read
 }
 
-// Definition returns the definition of the machine in a recovery point.
-func (r *Repository) Definition(ctx context.Context, p Point) ([]byte, error) {
+// Definition returns the definition of the machine in a recovery point, and its UEFI variables or nil.
+func (r *Repository) Definition(ctx context.Context, p Point) (definition, variables []byte, err error) {
 	if p.Machine == nil {
-		return nil, fmt.Errorf("%s: %w", p.name(), ErrNoMachine)
+		return nil, nil, fmt.Errorf("%s: %w", p.name(), ErrNoMachine)
 	}
 	f, err := r.find(ctx, p, DefinitionFile)
-	var text []byte
 	if err == nil {
-		text, err = r.content(ctx, f.id)
+		definition, err = r.content(ctx, f.id)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %s: %w", p.name(), DefinitionFile, err)
+		return nil, nil, fmt.Errorf("%s: %s: %w", p.name(), DefinitionFile, err)
 	}
-	return text, nil
+	files, err := r.list(ctx, new(p.top()))
+	if f, found := search(files, VariablesFile); found {
+		variables, err = r.content(ctx, f.id)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", p.name(), err)
+	}
+	return definition, variables, nil
 }
 
 // OpenMachine opens the recovery point of a machine. The caller must close it before the repository.
 func (r *Repository) OpenMachine(ctx context.Context, p Point) (_ *StoredMachine, err error) {
 	m := &StoredMachine{Disks: map[string]*StoredDisk{}, repository: r, hole: r.hole()}
-	if m.Definition, err = r.Definition(ctx, p); err != nil {
+	if m.Definition, m.Variables, err = r.Definition(ctx, p); err != nil {
 		return nil, err
 	}
 	files, err := r.list(ctx, new(p.top()))
-	if f, found := search(files, VariablesFile); found {
-		m.Variables, err = r.content(ctx, f.id)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.name(), err)
 	}

@@ -48,7 +48,7 @@ func (c Config) HasSeries(series string) bool {
 func (m machineMethod) source(j *job) machine.Source {
 	return machine.Source{
 		URI: m.Machine().Hypervisors[j.cfg.Node], Name: m.Machine().Name, SkipDisks: m.Machine().SkipDisks,
-		Series: m.series(j.target), Folder: j.cfg.ScratchFolder(), Log: j.log,
+		NoCheckpoints: m.Machine().NoCheckpoints, Series: m.series(j.target), Folder: j.cfg.ScratchFolder(), Log: j.log,
 		Queued: func() { j.awaits("the backup to another target") },
 	}
 }

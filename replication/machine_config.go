@@ -7,10 +7,12 @@ import (
 
 // Machine is a virtual machine that is stored as recovery points. Dataset.Source has only its node, or its site.
 type Machine struct {
-	Name      string        // in libvirt
-	SkipDisks []string      // target devices, such as vdb
-	After     []string      // datasets of the machines that must be ready before this one starts
-	Ready     *probe.Target // nil: the machine is ready when its guest agent answers
+	Name      string   // in libvirt
+	SkipDisks []string // target devices, such as vdb
+	// NoCheckpoints makes each run read all data, and leave no bitmap in the images.
+	NoCheckpoints bool
+	After         []string      // datasets of the machines that must be ready before this one starts
+	Ready         *probe.Target // nil: the machine is ready when its guest agent answers
 	// Hypervisors has the libvirt of each node that has one, at all sites.
 	Hypervisors map[string]machine.URI
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -13,8 +14,10 @@ import (
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/machine/nbd"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -50,6 +53,51 @@ func (d Dataset) OpenChoice(ctx context.Context, c Choice) (*machine.Stored, err
 	return s, nil
 }
 
+// Cloned is the result of Dataset.Clone.
+type Cloned struct {
+	Name     string    `json:"name"`
+	Point    time.Time `json:"point"`
+	Warnings []string  `json:"warnings,omitempty"`
+}
+
+// Clone defines a machine.Clone of the last recovery point until a time, on the hypervisor of this node. It uses the place of
+// this node, or else the pool default.
+func (c Config) Clone(ctx context.Context, d Dataset, name string, at time.Time, p *transfer.Progress) (Cloned, error) {
+	m := d.Machine()
+	if m == nil {
+		return Cloned{}, fmt.Errorf("dataset %s is not a machine", d.Name)
+	} else if m.Hypervisors[c.Node] == "" {
+		return Cloned{}, fmt.Errorf("node %s has no hypervisor: repeat the command on %s", c.Node, words.Or(slices.Sorted(maps.Keys(m.Hypervisors))))
+	}
+	choices, err := Choose(ctx, []Dataset{d}, at)
+	if err != nil {
+		return Cloned{}, err
+	}
+	choice := choices[0]
+	clone := machine.Clone{
+		Name: name, Place: machine.Place{Pool: "default"},
+		Open: func(ctx context.Context) (*machine.Stored, error) { return d.OpenChoice(ctx, choice) },
+		Progress: func(c machine.Copy) {
+			p.Objects.Store(1)
+			p.Bytes.Store(c.Bytes)
+			p.DoneBytes.Store(c.DoneBytes)
+		},
+	}
+	if place, there := d.PlaceAt(c.Site); there && place.Node == c.Node {
+		clone.Place = place.Machine
+	}
+	h, err := machine.Connect(context.WithoutCancel(ctx), m.Hypervisors[c.Node]) // it cleans up after an interruption
+	if err != nil {
+		return Cloned{}, err
+	}
+	defer h.Close()
+	changes, err := clone.Define(ctx, h)
+	if choice.Warning != "" {
+		changes = append(changes, choice.Warning)
+	}
+	return Cloned{name, choice.Point, changes}, err
+}
+
 // canRead reports whether a range of a disk is intact, as far as that disk has it.
 func (s storedPoints) canRead(ctx context.Context, p recovery.Point, disk string, offset, length int64) bool {
 	m, err := s.OpenMachine(ctx, p)
@@ -71,13 +119,15 @@ func (d Dataset) needsOf(ctx context.Context, c Choice) (*machine.Needs, error) 
 	}
 	defer stored.Close()
 	point := stored.list[i]
-	definition, err := stored.Definition(ctx, point)
+	definition, variables, err := stored.Definition(ctx, point)
 	if err != nil {
 		return nil, fmt.Errorf("%s in %s: %w", d.Name, c.Store, err)
 	}
-	return machine.NeedsOf(string(definition), func(disk string) bool {
-		return slices.ContainsFunc(point.Machine.Disks, func(n recovery.DiskNote) bool { return n.Name == disk })
-	})
+	has := func(disk string) bool {
+		_, found := point.Machine.Disk(disk)
+		return found
+	}
+	return machine.NeedsOf(string(definition), has, len(variables))
 }
 
 // CheckReady returns the reason why the machine on a hypervisor is not ready, or nil.

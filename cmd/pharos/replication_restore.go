@@ -22,7 +22,7 @@ import (
 )
 
 func (a *app) replicationRestoreCmd() *cobra.Command {
-	var path, at, base string
+	var path, at, base, clone string
 	var asOf asOfFlag
 	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
 	cmd := &cobra.Command{
@@ -38,7 +38,8 @@ A dataset with recovery points is restored from the latest one, or from the last
 one before --at, to a directory, a file or a block device. A database is restored
 to a new data directory. A dump of MariaDB can also be loaded into an empty
 server: see --dsn-file. A machine is restored to a directory, without libvirt:
-its definition, and a sparse raw image of each disk.
+its definition, and a sparse raw image of each disk. --define makes a copy of it
+on the hypervisor of this node instead, with a new UUID and its links down.
 
 After an attack, --as-of reads the versions that a bucket had at an earlier time.
 Without --prefix, a directory gets the owner and mode of the source.
@@ -49,6 +50,7 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
   pharos replication restore photos --from cloud --to city-b/photos/
   pharos replication restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
   pharos replication restore vms --at "2026-12-17 16:00" --to /var/lib/images
+  pharos replication restore web-1 --at "2026-12-17 16:00" --define web-1-old
   pharos replication restore stock --at "2026-12-17 16:00" --dsn-file new.dsn`,
 		Args: requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,6 +73,9 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 			if err != nil {
 				return err
 			}
+			if clone != "" {
+				return a.clone(cmd.Context(), cfg, d.AsOf(versions), clone, r.At)
+			}
 			return a.restore(cmd.Context(), d.AsOf(versions), r)
 		},
 	}
@@ -83,7 +88,27 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
 	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace files and objects that differ, or the content of a block device")
+	cmd.Flags().StringVar(&clone, "define", "", "define a copy of a machine with this `name`, instead of --to")
+	for _, flag := range []string{"to", "dsn-file", "from", "prefix", "base", "overwrite"} {
+		cmd.MarkFlagsMutuallyExclusive("define", flag)
+	}
 	return cmd
+}
+
+// clone defines a copy of a machine, and shows the progress and the result.
+func (a *app) clone(ctx context.Context, cfg replication.Config, d replication.Dataset, name string, at time.Time) error {
+	bar, stop := a.startRestoreBar(ctx)
+	result, err := cfg.Clone(ctx, d, name, at, bar.progress)
+	if stop(); err != nil {
+		return err
+	}
+	return a.printResult(result, func(p *page) {
+		p.linef("Defined %s from the recovery point %s of %s. It is shut off, and its links are down.", name, recovery.FormatTime(result.Point), d.Name)
+		for _, w := range result.Warnings {
+			p.linef("Warning: %s.", w)
+		}
+		p.linef("Next: virsh start %s", name)
+	})
 }
 
 // startRestoreBar draws a bar until stop is called.

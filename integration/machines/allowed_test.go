@@ -17,6 +17,7 @@ func TestStoredDefinitionCannotWriteToTheHost(t *testing.T) {
 	t.Parallel()
 	s, loot := newRepairSite(t, hypervisor.Spec{}, ""), testkit.ShortDir(t)
 	must(t, os.Chmod(loot, 0o777))
+	own := s.web.XML()
 	s.hv.DefineXML(strings.NewReplacer(
 		"<domain ", "<domain xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0' ",
 		"</devices>", "<serial type='pty'><log file='"+loot+"/log'/><target port='1'/></serial>"+
@@ -24,9 +25,10 @@ func TestStoredDefinitionCannotWriteToTheHost(t *testing.T) {
 			"<rng model='virtio'><backend model='random'>/etc/passwd</backend></rng></devices>",
 		"</domain>", "<seclabel type='none' model='none'/>"+
 			"<qemu:commandline><qemu:arg value='-chardev'/><qemu:arg value='file,id=x,path="+loot+"/argument'/></qemu:commandline></domain>",
-	).Replace(s.web.XML()))
+	).Replace(own))
 	s.expect(0, "replication run web")
 	must(t, os.RemoveAll(loot+"/argument")) // the backup has started the source's own definition, paused
+	s.hv.DefineXML(own)                     // the host trusts its own definition
 	forecast := s.await("failover repair --dry-run", "web")
 
 	s.repair()

@@ -63,6 +63,11 @@ func (r *settingsReader) machineKeys(d *replication.Dataset, datasets *yamlNode)
 		only("skip_disks", func(n *yamlNode, m *replication.Machine) {
 			distinct(r.decoder, &m.SkipDisks, "devices such as vdb", true, r.text)(n)
 		}),
+		only("checkpoints", func(n *yamlNode, m *replication.Machine) {
+			used := true
+			r.boolean(&used)(n)
+			m.NoCheckpoints = !used
+		}),
 		only("after", func(n *yamlNode, m *replication.Machine) {
 			distinct(r.decoder, &m.After, "datasets", true, func(dst *string) decodeFunc { return r.machineRef(dst, datasets) })(n)
 		}),

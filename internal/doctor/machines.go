@@ -69,6 +69,9 @@ func (d *doctor) machine(h *machine.Hypervisor, ds replication.Dataset) []Findin
 		"install qemu-guest-agent in the guest, and add the channel org.qemu.guest_agent.0")
 	warn(len(limits.WithoutBitmap) > 0, fmt.Sprintf("each run reads all of %s", words.And(limits.WithoutBitmap)),
 		"only images in the format qcow2 keep a bitmap of their changes")
+	warn(limits.Snapshots > 0 && !ds.Machine().NoCheckpoints,
+		"it has internal snapshots: after a backup, virsh snapshot-revert fails and leaves the machine off",
+		fmt.Sprintf("set datasets.%s.checkpoints: false, or remove the checkpoints before you revert: see docs/machines.md", ds.Name))
 	warn(len(limits.UnknownSkips) > 0, fmt.Sprintf("skip_disks has %s, but the machine has no such disk", words.And(limits.UnknownSkips)),
 		"use the targets in 'virsh domblklist "+name+"'")
 	for _, checkpoint := range slices.Sorted(maps.Keys(limits.Checkpoints)) {

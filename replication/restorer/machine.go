@@ -1,9 +1,11 @@
 package restorer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"libvirt.org/go/libvirtxml"
@@ -110,42 +112,70 @@ func (p *place) createMachine(ctx context.Context, h *machine.Hypervisor, want d
 		return err
 	}
 	defer stored.Close()
-	d, err := machine.Prepare(h, stored, j.Machine.Place, j.volumes(), p.r.socketOf(p.exportID(j)))
+	home, err := machine.HomeOf(h, j.Machine.Name, want.dataset.Machine().SkipDisks)
 	if err != nil {
 		return err
 	}
-	if err := machine.MarkHoles(h, stored, d, j.trial()); err != nil {
-		p.log.Warn("the copy of the disks will also read their holes", "run", j.Run, "error", err)
+	var changes []string
+	j.Definition, changes, err = p.define(ctx, h, stored, home, want.task.Try)
+	if failed, is := errors.AsType[homeError](err); is && !want.task.Try { // a rescue does without
+		j.Definition, changes, err = p.define(ctx, h, stored, machine.Home{}, false)
+		changes = append(changes, "it lacks the parts of its former definition here: "+shorten(failed))
 	}
-	if err := machine.EndTry(h, j.trial()); err != nil {
-		return err
-	}
-	d.Name = j.Machine.Name
-	machine.SetOrigin(d, machine.Origin{Dataset: p.name, Run: j.Run})
-	if j.Definition, err = d.Marshal(); err != nil {
+	if err != nil {
 		return err
 	}
 	present, err := machine.Volumes(h, j.Machine.Place.Pool, j.volumes())
-	if err == nil {
-		err = p.addExport(h)
-	}
-	if err == nil {
-		err = p.awaitExport(ctx, p.exportID(j))
-	}
 	if err != nil {
 		return err
-	}
-	if want.task.Try {
-		if err := machine.Try(h, j.Definition, j.trial()); err != nil {
-			return fmt.Errorf("%s would not start: %w", d.Name, err)
-		}
 	}
 	j.Phase, j.Volumes = Prepared, len(present)
 	j.Result = replication.Prepared{
 		LastCommit: j.Choice.Point, Size: j.Choice.Size,
 		Warnings: []string{"its disks depend on " + j.Choice.Store + " until the step protect has ended"}, // also for the report
 	}
+	if len(changes) > 0 {
+		j.Result.Warnings = append(j.Result.Warnings, fmt.Sprintf("%.600s", strings.Join(changes, "; ")))
+	}
 	return p.save(j)
+}
+
+// homeError is the error of a definition that has the parts of a machine.Home.
+type homeError struct{ error }
+
+// define creates the volumes and the export, and returns the definition with machine.Prepared.Changes. With try, it starts
+// the machine once.
+func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machine.Stored, home machine.Home, try bool) (string, []string, error) {
+	j := p.journal
+	prepared, err := machine.Prepare(h, stored, j.Machine.Place, home, j.volumes(), p.r.socketOf(p.exportID(j)))
+	blame := func(err error) error {
+		if prepared.AtHome {
+			return homeError{err}
+		}
+		return err
+	}
+	if err != nil {
+		return "", nil, blame(err)
+	}
+	d := prepared.Definition
+	if err := machine.MarkHoles(h, stored, d, j.trial()); err != nil {
+		p.log.Warn("the copy of the disks will also read their holes", "run", j.Run, "error", err)
+	}
+	d.Name = j.Machine.Name
+	machine.SetOrigin(d, machine.Origin{Dataset: p.name, Run: j.Run, AtHome: prepared.AtHome})
+	definition, err := d.Marshal()
+	if err = cmp.Or(err, machine.EndTry(h, j.trial())); err == nil {
+		err = p.addExport(h)
+	}
+	if err == nil {
+		err = p.awaitExport(ctx, p.exportID(j))
+	}
+	if err == nil && (try || prepared.AtHome && home.Untried()) {
+		if err = machine.Try(h, definition, j.trial()); err != nil {
+			err = blame(fmt.Errorf("%s would not start: %w", d.Name, err))
+		}
+	}
+	return definition, prepared.Changes, err
 }
 
 // installMachine sets the present machine aside, and defines the prepared one.

@@ -126,7 +126,7 @@ func (s Status) Runs() bool {
 // Warnings returns the facts that an operator must know before a state is restored at the place.
 func (s Status) Warnings(c replication.Choice) []string {
 	if c.Machine != nil {
-		return c.Machine.Warnings(s.Place)
+		return cmp.Or(s.Host, new(machine.Host)).Warnings(*c.Machine, s.Place)
 	}
 	return s.Destination.Warnings(c)
 }

@@ -103,11 +103,13 @@ datasets:
   photos: {from: bucket/photos/, to: [files, far], incremental: 15m, full: "0 2 * * sun", rpo: 30m, deletes: propagate, max_change: 20%, trash: 30d, bandwidth: 80Mbit/s, run_on: edge-a1}
   uploads: {from: bucket/uploads/, to: far}
   vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
-  cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], ready: {tcp: "10.1.8.12:6379"}}
+  cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], checkpoints: false, ready: {tcp: "10.1.8.12:6379"}}
   web: {from: {node: edge-r1, machine: web-1}, to: bucket/web, after: [cache], restore: {node: edge-r1, pool: default, networks: {br-city: br-remote}, cpus: 2, memory: 4GiB, allow: [os/kernel, "qemu:commandline", devices/serial=file]}}
   shared: {from: {site: city-a, path: /srv/shared}, to: bucket/shared}
+  wiki: {from: {database: wiki}, to: bucket/wiki, inexact_tables: [wiki.hitcounter]}
   orders: {from: {database: orders}, to: bucket/orders, slot_limit: 20, retention: {daily: 15, log: 14d}, restore: [{node: edge-r1, path: /var/lib/orders, stop: [/bin/server, stop], start: [/bin/server, start]}]}
 databases:
+  wiki: {engine: mariadb, members: [{site: city-a, dsn_file: wiki.dsn, backup_dsn_file: wiki.dsn}]}
   orders:
     engine: postgresql
     rpo: 5s
