@@ -128,11 +128,7 @@ func (x *execution) omitForMachines() {
 		if at, there := r.dataset.PlaceAt(string(x.plan.To)); there && at.Node != string(x.cfg.Node) {
 			elsewhere = append(elsewhere, at.Node)
 		}
-		parts := r.guest.transient.Omitted
-		if r.choice.Machine.Devices > 0 {
-			parts = words.Unique(append([]string{machine.HostDevices}, parts...))
-		}
-		for _, part := range parts {
+		for _, part := range r.guest.transient.Omitted {
 			x.omitIf(true, "the %s of %s", part, r.dataset.Name)
 		}
 	}

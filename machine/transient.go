@@ -18,9 +18,6 @@ type Cable struct {
 // agentChannel is the name of the port of the guest agent.
 const agentChannel = "org.qemu.guest_agent.0"
 
-// HostDevices is a part in Transient.Omitted.
-const HostDevices = "host devices and shared folders"
-
 // Transient is the copy of a machine for a drill. It has a name and a UUID of its own, and can't reach production.
 type Transient struct {
 	Changes []string // see Prepared
@@ -42,8 +39,12 @@ func PrepareTransient(h *Hypervisor, s *Stored, at Place, name, socket string, c
 	if n := len(d.Devices.Interfaces); n > len(cables) { // Prepare may have removed some
 		return Transient{}, fmt.Errorf("found %d network interfaces, expected at most %d", n, len(cables))
 	}
-	t := Transient{Changes: p.Changes, Omitted: omittedParts(d), definition: d}
-	if _, unlisted, _ := parseAllowed(s.Definition, nil); !slices.ContainsFunc(unlisted, at.allowsBeyondPorts) {
+	original, unlisted, err := parseAllowed(s.Definition, nil)
+	if err != nil {
+		return Transient{}, err
+	}
+	t := Transient{Changes: p.Changes, Omitted: omittedParts(d, original.Devices), definition: d}
+	if !slices.ContainsFunc(unlisted, at.allowsBeyondPorts) {
 		t.real, err = withoutPorts(*d)
 	} else {
 		t.Omitted = append(t.Omitted, "own definition")
@@ -80,8 +81,9 @@ func (t Transient) Start(h *Hypervisor) error {
 	return h.createTransient(t.definition)
 }
 
-// omittedParts returns Transient.Omitted: the parts of a definition that isolate removes or replaces.
-func omittedParts(d *libvirtxml.Domain) (parts []string) {
+// omittedParts returns Transient.Omitted: the parts of a definition that isolate removes or replaces, and the
+// passed-through devices of its original.
+func omittedParts(d *libvirtxml.Domain, original *libvirtxml.DomainDeviceList) (parts []string) {
 	note := func(part string, present bool) {
 		if present {
 			parts = append(parts, part)
@@ -91,7 +93,7 @@ func omittedParts(d *libvirtxml.Domain) (parts []string) {
 	usesPath := func(s *libvirtxml.DomainChardevSource, log *libvirtxml.DomainChardevLog) bool {
 		return log != nil || s != nil && s.Pty == nil
 	}
-	note(HostDevices, usesHost(d))
+	note("host devices and shared folders", usesHost(d) || len(original.Hostdevs) > 0 || slices.ContainsFunc(original.Interfaces, isPassedThrough))
 	note("serial ports", slices.ContainsFunc(v.Serials, func(s libvirtxml.DomainSerial) bool { return usesPath(s.Source, s.Log) }))
 	note("channels", slices.ContainsFunc(v.Channels, func(c libvirtxml.DomainChannel) bool { return !isAgent(c) }))
 	note("remote display", len(v.Graphics) > 0)
