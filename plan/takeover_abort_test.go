@@ -62,6 +62,7 @@ func TestAbortDuringTakeover(t *testing.T) {
 					}
 					if first == "takeover" {
 						await(func() bool { _, run = w.runAt(ctx, successor); return run.Owner == "edge-r2" })
+						time.Sleep(time.Microsecond) // the successor may be in the middle of the steps of this instant
 					}
 					w.locked(func() { w.nodes[console].cutUntil = time.Now().Add(tt.delay) })
 					r, _ := w.runAt(ctx, console)
