@@ -30,7 +30,7 @@ type State struct {
 	Foreign bool `json:"foreign,omitempty"`
 	// Application is such a user that owns the top folder, or most of its entries; empty if there is none.
 	Application string `json:"application,omitempty"`
-	// Group is the group that all new files take, if it may write to the top folder and to all files of such users. A
+	// Group is the group that all new files take, if it may write to the top folder and to all folders of such users. A
 	// default ACL counts as the group "ACL".
 	Group     string `json:"group,omitempty"`
 	GivesAway bool   `json:"gives_away,omitempty"` // see store.CanGiveAway
@@ -141,7 +141,7 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 	}
 	in.owned[owner]++
 	in.entries++
-	if isForeign(owner) && e.Mode()&groupWrites == 0 {
+	if isForeign(owner) && e.IsDir() && e.Mode()&groupWrites == 0 {
 		in.Group = ""
 	}
 	// Packages put files of root into the folders of their applications, such as .htaccess.
