@@ -19,6 +19,9 @@ func (d *doctor) folders() {
 			if err != nil && ctx.Err() == nil {
 				return []Finding{d.unreadable(err)}
 			}
+			if state.Group != "" { // the application writes through that group, whoever owns a file
+				omitted.OtherOwners = appfolder.Sample{}
+			}
 			findings := append([]Finding{d.usability(state)}, omissions(omitted, state.Owner)...)
 			if err != nil {
 				findings = append(findings, notTested("not all of its files were read in time", "raise --timeout"))
