@@ -31,7 +31,7 @@ const anySecret Resource = secret
 // Unencrypted is the name in Place.Allow that accepts a disk in clear text if the host lacks its secret.
 const Unencrypted = "unencrypted"
 
-// fallback says what becomes of a machine on a host that lacks a resource.
+// fallback describes a machine on a host that lacks a resource.
 type fallback struct {
 	effect string
 	// remedy is empty if the guest does not depend on the resource. Otherwise its lack stops a planned run.

@@ -13,8 +13,8 @@ import (
 
 const defaultACLAttribute = "system.posix_acl_default"
 
-// owner is what a new file or folder takes from the top folder of its dataset. The application that owns that folder can
-// then use it. The source has no say in it: users have other numbers there, and it is not trusted.
+// owner has the user, the group and the ACL of the top folder of a dataset. New files take them, so its application can
+// use the files. The source does not choose them: users have other numbers there, and it is not trusted.
 type owner struct {
 	user, group int    // unchanged: it stays that of this process
 	acl         []byte // the default ACL; nil if there is none
