@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/kopia/kopia/fs"
@@ -137,12 +138,14 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 		folder, err = os.MkdirTemp("", "pharos-recovery-")
 	} else {
 		config.Caching = &content.CachingOptions{
-			// The small sizes make kopia drop each entry that is unused for the sweep age, such as the copy of a
-			// deleted object. The limits also apply to entries in use.
-			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1 << 20, MetadataCacheSizeBytes: 1 << 20,
+			// Sizes of one byte make kopia drop each entry that is unused for the sweep age, such as the copy of a deleted
+			// object. A megabyte would keep 10,000 tiny files, each with a block of the disk. The limits also apply to
+			// entries in use.
+			CacheDirectory: filepath.Join(folder, "cache"), ContentCacheSizeBytes: 1, MetadataCacheSizeBytes: 1,
 			ContentCacheSizeLimitBytes: 64 << 20, MetadataCacheSizeLimitBytes: 1 << 30, MinMetadataSweepAge: 8 * 24 * 3600,
 		}
 		err = os.MkdirAll(folder, 0o700)
+		removeEmptyShards(config.Caching.CacheDirectory)
 	}
 	file = filepath.Join(folder, "kopia.config")
 	var text []byte
@@ -156,6 +159,16 @@ func writeConfig(folder string, partly bool) (file string, err error) {
 		return "", fmt.Errorf("cache of recovery points: %w", err)
 	}
 	return file, nil
+}
+
+// removeEmptyShards removes the folders of dropped entries from a cache. kopia would collect 512 of them, with 2 MiB.
+func removeEmptyShards(cache string) {
+	for _, kind := range []string{"contents", "metadata"} {
+		shards, _ := os.ReadDir(filepath.Join(cache, kind)) // a new cache has none
+		for _, shard := range shards {
+			_ = syscall.Rmdir(filepath.Join(cache, kind, shard.Name())) // it fails unless that is an empty folder
+		}
+	}
 }
 
 // Options returns the options with which the repository was opened.
