@@ -235,6 +235,29 @@ func TestMariaDBTablesWithoutSnapshots(t *testing.T) {
 	}
 }
 
+// A dump first reads the definitions after its snapshot. If it kept those, the log would create some tables again.
+func TestMariaDBDumpBesideNewTables(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, b := createMariaDB(t), newBackup(t)
+	b.stream(m, true)
+	ctx, stop := context.WithCancel(t.Context())
+	var client sync.WaitGroup
+	client.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			m.sql(fmt.Sprintf("CREATE TABLE stock.new%d (n INT)", i))
+		}
+	})
+	point := b.base()
+	stop()
+	client.Wait()
+	b.wait()
+	restored, _ := b.restoreDirectory(point)
+	if got, want := restored.sql("SHOW TABLES IN stock"), m.sql("SHOW TABLES IN stock"); got != want || !strings.HasPrefix(b.method, "a dump") {
+		t.Errorf("%s: found\n%s\nwant\n%s", b.method, got, want)
+	}
+}
+
 // TestMariaDBScratchTable expects that a table that no base backup can have exactly is named everywhere, until it is
 // accepted. The dataset does not fail.
 func TestMariaDBScratchTable(t *testing.T) {

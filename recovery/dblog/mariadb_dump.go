@@ -89,9 +89,32 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 	return b, nil
 }
 
-// takeSnapshot starts the transaction of a dump, and reads the definitions. Meanwhile they can't change, and neither
-// can the rows of MyISAM tables. Other rows can.
+// takeSnapshot starts the transaction of a dump, and reads the definitions of that moment.
+//
+// The lock that keeps definitions from changing also stops all writes to MyISAM tables, and mariadb-dump needs several
+// round trips for each table: from another city, a wiki would hang for a minute. So the first attempt reads them
+// without the lock, and counts if the log shows no change of a definition since the snapshot.
 func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
+	if err := m.withBackupLock(ctx, func() error { return d.begin(ctx) }); err != nil {
+		return err
+	}
+	if m.readDefinitions(ctx, d) == nil && d.keptDefinitions(ctx) {
+		return nil
+	}
+	*d = dump{snapshot: d.snapshot}
+	if err := execute(ctx, d.snapshot, "ROLLBACK"); err != nil { // a change may wait for its tables
+		return err
+	}
+	return m.withBackupLock(ctx, func() error {
+		if err := d.begin(ctx); err != nil {
+			return err
+		}
+		return m.readDefinitions(ctx, d)
+	})
+}
+
+// withBackupLock calls work while no definition and no row of a MyISAM table can change. Other rows can.
+func (m *mariaDB) withBackupLock(ctx context.Context, work func() error) error {
 	lock, err := m.openFor(0)
 	if err != nil {
 		return err
@@ -105,7 +128,12 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 	if err := execute(ctx, locked, dumpSession, "SET lock_wait_timeout = 60", "BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL"); err != nil {
 		return err
 	}
-	err = execute(ctx, d.snapshot, "SET NAMES utf8mb4", dumpSession, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION WITH CONSISTENT SNAPSHOT")
+	return work()
+}
+
+// begin starts the transaction, and reads the tables that have no snapshots. It needs the lock.
+func (d *dump) begin(ctx context.Context) error {
+	err := execute(ctx, d.snapshot, "SET NAMES utf8mb4", dumpSession, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION WITH CONSISTENT SNAPSHOT")
 	if err != nil {
 		return err
 	}
@@ -117,17 +145,47 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 	if err != nil {
 		return err
 	}
-	if err := d.writeTables(ctx, &d.lockedRows, true); err != nil {
-		return err
-	}
+	return d.writeTables(ctx, &d.lockedRows, true)
+}
+
+func (m *mariaDB) readDefinitions(ctx context.Context, d *dump) error {
 	names, err := list(ctx, d.snapshot, userDatabases)
 	if err != nil {
 		return err
 	}
+	withTriggers, err := list(ctx, d.snapshot, "SELECT DISTINCT trigger_schema FROM information_schema.triggers WHERE trigger_schema NOT IN "+systemDatabases)
+	if err == nil && len(withTriggers) > 0 {
+		err = m.dumpDefinitions(ctx, &d.after, withTriggers, "--triggers", "--no-create-info", "--no-create-db")
+	}
+	if err != nil {
+		return err
+	}
 	// --insert-ignore keeps the accounts that a new server has already.
-	return errors.Join(
-		m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users", "--insert-ignore"),
-		m.dumpDefinitions(ctx, &d.after, names, "--triggers", "--no-create-info", "--no-create-db"))
+	return m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users", "--insert-ignore")
+}
+
+// onlyControl matches the statements in a log of rows that change no definition.
+var onlyControl = regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|XA)\b`)
+
+// keptDefinitions reports whether the log certainly has no change of a definition since the snapshot. The server logs
+// such a change before other sessions can see it.
+func (d *dump) keptDefinitions(ctx context.Context) bool {
+	for file, offset := d.file, d.offset; file != ""; offset = 4 {
+		events := fmt.Sprintf("SHOW BINLOG EVENTS IN '%s' FROM %d", appendEscaped(nil, []byte(file)), offset)
+		file = ""
+		for row, err := range query(ctx, d.snapshot, events) {
+			if err != nil {
+				return false
+			}
+			switch kind, text := row[2], row[5]; {
+			case kind == "Rotate":
+				file, _, _ = strings.Cut(text, ";pos=")
+			case strings.HasPrefix(kind, "Query") && !onlyControl.MatchString(text):
+				return false
+			}
+		}
+	}
+	return true
 }
 
 func (m *mariaDB) dumpDefinitions(ctx context.Context, to io.Writer, databases []string, options ...string) error {
