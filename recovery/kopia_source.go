@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
+	"github.com/scloudstack/pharos/store"
 )
 
 // blockSize is that of the parts of a file. It is fixed, because a change inside of an image does not move the data behind it.
@@ -141,6 +142,9 @@ func (r *reading) folder(ctx context.Context, h handle, folder, before file) (fi
 	names, err := h.names()
 	if err != nil {
 		return folder, r.failed(folder.path, err)
+	}
+	if folder.path == "." { // the source may be a store too, whose records change every few seconds
+		names = slices.DeleteFunc(names, func(name string) bool { return name+"/" == store.Folder })
 	}
 	slices.Sort(names)
 	former := r.cursor(ctx, before) // after an error, all files are read

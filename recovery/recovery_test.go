@@ -547,3 +547,19 @@ func TestRestoreReadsPacksAtOnce(t *testing.T) {
 		t.Errorf("%d requests for an image of 400 blocks, 500 small files and 500 links", n)
 	}
 }
+
+// The folder of an application can be a store and the source of a backup. Its leases must not make that suspect.
+func TestBackupLeavesOutTheRecordsOfAStore(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	for _, name := range []string{"picture", store.Folder + "lease/uploads", "below/" + store.Folder + "file"} {
+		b.put(name, []byte(name))
+	}
+	restored := b.restore(b.backup(b.open(), false))
+	if _, err := os.Stat(filepath.Join(restored, store.Folder)); !os.IsNotExist(err) {
+		t.Errorf("found %s in the recovery point (%v)", store.Folder, err)
+	}
+	if _, err := os.Stat(filepath.Join(restored, "below", store.Folder, "file")); err != nil {
+		t.Error(err)
+	}
+}
