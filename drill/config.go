@@ -44,7 +44,11 @@ type Plan struct {
 	Databases  []Database
 	Restorable []string // datasets with recovery points, also those of Databases
 	Copies     []string // datasets of objects
-	Machines   bool     // some of Restorable are virtual machines
+	// Folders has the dataset for each path at which the applications expect files at the target.
+	Folders map[string]string
+	// Names has the addresses of the services at the target, by their names in DNS without the final dot.
+	Names    map[string]netip.Addr
+	Machines bool // some of Restorable are virtual machines
 	// Places has the site of Node for each dataset, of any plan, that real runs restore on that node.
 	Places  map[string]policy.SiteID
 	Hooks   bool // the plan has some

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -129,7 +130,15 @@ func (x *execution) obstacles() (list []string) {
 
 func (x *execution) sandboxConfig() sandbox.Config {
 	c := sandbox.Config{Folder: Folder(x.run), Gateways: x.plan.Gateways, Hide: slices.Concat(x.cfg.Hide, besidePlaces(x.cfg.Hide), privateEntries(x.cfg.Folder))}
+	c.Links, c.Hosts = map[string]string{}, map[string]netip.Addr{}
 	for _, p := range x.plan.plans() {
+		maps.Copy(c.Links, p.Folders)
+		maps.Copy(c.Hosts, p.Names)
+		for _, address := range p.Names {
+			if address.Is4() && !p.OnBridge(address) { // the host may have no IPv6
+				c.Addresses = append(c.Addresses, address)
+			}
+		}
 		c.Show = append(c.Show, p.Start[:min(1, len(p.Start))]...)
 		for _, s := range p.Services {
 			c.Addresses = append(c.Addresses, s.Local...)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +26,12 @@ const emptyLayer = "/.pharos/empty"
 // private are the directories whose contents are the sandbox's own.
 var private = []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp"}
 
+// scratch are the directories in which packages expect writable folders of their own. The sandbox has the folders
+// of the host there, without their files.
+var scratch = []string{"/var/log", "/var/cache"}
+
+const hostsFile = "/etc/hosts"
+
 // tree builds the root of a sandbox.
 //
 // A read-only mount would not keep programs from connecting to the Unix sockets in it, or from writing
@@ -38,7 +46,7 @@ type tree struct {
 
 // makeRoot replaces the root of this process.
 func (s setup) makeRoot() error {
-	t := tree{root: filepath.Join(s.Folder, rootFolder), hidden: slices.Concat(private, s.Hide, []string{filepath.Dir(s.Folder)})}
+	t := tree{root: filepath.Join(s.Folder, rootFolder), hidden: slices.Concat(private, scratch, s.Hide, []string{hostsFile, filepath.Dir(s.Folder)})}
 	data, tmp := filepath.Join(s.Folder, dataFolder), filepath.Join(s.Folder, tmpFolder)
 	for _, step := range []func() error{
 		func() error { return mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
@@ -49,8 +57,12 @@ func (s setup) makeRoot() error {
 		func() error { return t.mountProc(s.Root) },
 		t.mountDev,
 		func() error { return t.mountNew("tmpfs", "/run", unix.MS_NODEV, "mode=0755") },
+		func() error { return os.Mkdir(t.root+"/run/lock", 0o755) },
+		func() error { return t.mountScratch(filepath.Join(s.Folder, varFolder)) },
 		func() error { return errors.Join(t.bind(tmp, "/tmp"), t.bind(tmp, "/var/tmp"), t.bind(data, data)) },
 		func() error { return t.show(s.Show) },
+		func() error { return t.writeHosts(s.Hosts) },
+		func() error { t.link(s.Links, data); return nil },
 		func() error { return readOnly(t.root) },
 		t.enter,
 	} {
@@ -152,6 +164,45 @@ func (t *tree) show(files []string) error {
 		}
 	}
 	return nil
+}
+
+// mountScratch creates the directories of scratch in a folder, and mounts them.
+func (t *tree) mountScratch(folder string) (err error) {
+	for _, dir := range scratch {
+		own := filepath.Join(folder, filepath.Base(dir))
+		err = errors.Join(err, t.copyFolders(dir, own, 3), t.bind(own, dir))
+	}
+	return err
+}
+
+// copyFolders creates a directory with the folders of another, down to a depth.
+func (t *tree) copyFolders(from, to string, depth int) error {
+	err := os.MkdirAll(to, 0o755)
+	entries, _ := os.ReadDir(from) // other users' folders stay empty
+	for _, e := range entries {
+		if path := filepath.Join(from, e.Name()); depth > 0 && e.IsDir() && !slices.Contains(t.hidden, path) {
+			err = errors.Join(err, t.copyFolders(path, filepath.Join(to, e.Name()), depth-1))
+		}
+	}
+	return err
+}
+
+func (t *tree) writeHosts(hosts map[string]netip.Addr) error {
+	var text []byte
+	for _, name := range slices.Sorted(maps.Keys(hosts)) {
+		text = fmt.Appendf(text, "%s %s\n", hosts[name], name)
+	}
+	others, _ := os.ReadFile(hostsFile) // the host may have none
+	return errors.Join(os.MkdirAll(t.root+"/etc", 0o755), os.WriteFile(t.root+hostsFile, append(text, others...), 0o644))
+}
+
+// link creates the symbolic links that are possible. It begins with the deepest, so that none is made through another.
+func (t *tree) link(links map[string]string, data string) {
+	for _, path := range slices.Backward(slices.Sorted(maps.Keys(links))) {
+		if os.MkdirAll(filepath.Dir(t.root+path), 0o755) == nil {
+			_ = os.Symlink(filepath.Join(data, links[path]), t.root+path)
+		}
+	}
 }
 
 // mountProc mounts /proc and /sys, and sets the parameters of the kernel. Only the folders of

@@ -26,6 +26,7 @@ const Bridge = "drill"
 const (
 	dataFolder = "data" // writable, at the same path as on the host
 	tmpFolder  = "tmp"  // /tmp and /var/tmp
+	varFolder  = "var"  // the folders of scratch
 	rootFolder = "root" // mount point of the new root
 	socketFile = "agent.sock"
 	pidFile    = "pid"
@@ -39,10 +40,14 @@ type Config struct {
 	// Folder is created by Start and removed by Clean. It must not exist.
 	Folder string
 	// Hide lists files and directories of the host that do not exist inside. Neither do the parent
-	// of Folder, and the contents of /run, /tmp, /var/tmp and /dev.
+	// of Folder, and the files in /run, /tmp, /var/tmp, /var/log, /var/cache and /dev.
 	Hide []string
 	// Show lists files that are readable inside even if they are below such a directory.
-	Show      []string
+	Show []string
+	// Links turns hidden paths into symbolic links to entries of Dir. A path that exists inside stays as it is.
+	Links map[string]string
+	// Hosts has names for /etc/hosts, which precede those of the host.
+	Hosts     map[string]netip.Addr
 	Gateways  []netip.Prefix // addresses of the bridge
 	Addresses []netip.Addr   // further local addresses, on the device lo
 	Cables    int            // one for each network interface of a virtual machine
@@ -114,6 +119,11 @@ func (c *Config) makeFolders() (err error) {
 		}
 	}
 	c.Hide, c.Show = words.Each(c.Hide, resolve), words.Each(c.Show, resolve)
+	links := map[string]string{}
+	for path, entry := range c.Links {
+		links[resolve(path)] = entry
+	}
+	c.Links = links
 	c.Folder, err = filepath.EvalSymlinks(c.Folder)
 	return err
 }

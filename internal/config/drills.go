@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/plan"
@@ -115,6 +116,42 @@ func (r *settingsReader) completeDrill(d *drill.Plan, p plan.Plan) {
 			d.Services = append(d.Services, r.drillService(s, d))
 		}
 	}
+	d.Folders, d.Names = foldersAt(p), r.namesAt(p)
+}
+
+// foldersAt returns drill.Plan.Folders: the places and the directories with copies at the target of a plan.
+func foldersAt(p plan.Plan) map[string]string {
+	folders := map[string]string{}
+	for _, d := range p.Restorable {
+		if at, there := d.PlaceAt(string(p.To)); there && at.Path != "" && d.DatabaseName() == "" {
+			folders[at.Path] = d.Name
+		}
+	}
+	for _, d := range p.Datasets {
+		for _, l := range d.Stores() {
+			if l.Site == string(p.To) && l.Dir != "" {
+				folders[filepath.Join(l.Dir, l.Prefix)] = d.Name
+			}
+		}
+	}
+	return folders
+}
+
+// namesAt returns drill.Plan.Names for the services of a plan, and for those that follow its databases.
+func (r *settingsReader) namesAt(p plan.Plan) map[string]netip.Addr {
+	names := map[string]netip.Addr{}
+	for _, s := range r.s.Policy.Services {
+		follows := slices.ContainsFunc(p.Databases, func(db plan.Database) bool { return db.Name == s.Follows.Database })
+		i := slices.IndexFunc(s.Endpoints, func(e policy.Endpoint) bool {
+			return len(e.Addresses) > 0 && slices.ContainsFunc(e.At, func(at policy.EndpointSite) bool { return at.Site == p.To })
+		})
+		if i >= 0 && (follows || slices.Contains(p.Services, s.ID)) {
+			for _, name := range s.Names {
+				names[strings.TrimSuffix(name, ".")] = slices.MinFunc(s.Endpoints[i].Addresses, netip.Addr.Compare) // IPv4 is first
+			}
+		}
+	}
+	return names
 }
 
 // drillService returns a service with its checks at the target. The node of a drill may not have the role probe.
