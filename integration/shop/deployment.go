@@ -34,6 +34,7 @@ type deployment struct {
 // variant has the differences between the deployments of nights.
 type variant struct {
 	size
+	app      *application
 	restores bool // "Restores instead of copies" of the README
 	lock     bool // the vault has Object Lock
 	volatile bool // nodes and database servers lose their unsynced data with the power
@@ -41,17 +42,17 @@ type variant struct {
 
 // size is the load of a night.
 type size struct {
-	orders int // per second
-	mib    int // of the ballast
-	rounds int // of the step interrupt
+	orders time.Duration // between two of them
+	mib    int           // of the ballast
+	rounds int           // of the step interrupt
 }
 
-var usualSize = size{orders: 10, mib: 4, rounds: 1}
+var usualSize = size{orders: time.Second / 10, mib: 4, rounds: 1}
 
 // variantFor returns the variant that a script needs.
 func variantFor(script string, s size) variant {
 	has := func(word string) bool { return regexp.MustCompile(`(?m)^` + word + `( |$)`).MatchString(script) }
-	return variant{size: s, restores: has(withRestores), lock: has(withLock), volatile: has("off")}
+	return variant{size: s, app: &ownShop, restores: has(withRestores), lock: has(withLock), volatile: has("off")}
 }
 
 // site has the machines of one data center.
@@ -83,7 +84,7 @@ func deploy(t lab.TB, e engine, seed uint64, v variant) *deployment {
 	topology.Bare, topology.Cores, topology.Seed = true, true, seed
 	topology.Links[0].To.Delay = 150 * time.Microsecond // 30 km of fiber
 	d := &deployment{t: t, engine: e.installed(t), lab: lab.New(t, topology), variant: v}
-	d.readme = d.document("examples/shop/README.md")
+	d.readme = d.document("examples/shop/README.md") + d.document("examples/applications/README.md")
 	for _, spec := range topology.Sites {
 		d.addSite(spec)
 	}
@@ -94,12 +95,21 @@ func deploy(t lab.TB, e engine, seed uint64, v variant) *deployment {
 	if v.restores {
 		d.must(d.step(d.internet, nil, "restores"))
 	}
+	if v.app.foreign() {
+		d.must(d.step(d.internet, nil, "other application"))
+	}
 	d.must(parallel(d.installDatabases, d.installEdges, d.installResolver))
+	if v.app.foreign() {
+		d.must(d.step(d.sites[0].edge, nil, v.app.name+" schema"))
+	}
 	if v.lock {
 		d.must(d.lockVault())
 	}
 	if v.restores {
 		d.must(d.installRestorers())
+	}
+	if v.app.foreign() {
+		d.must(d.forSites(d.sites, d.installApplication))
 	}
 	d.must(d.forSites(d.sites, func(s *site) error { return d.step(s.edge, s, "node") }))
 	d.awaitNodes(d.sites...)
@@ -161,7 +171,7 @@ func (d *deployment) copyRepository() {
 	}
 	copier := exec.Command("sh", "-ec", `
 		mkdir -m 755 bin examples
-		cp -R "$1/deploy" . && cp -R "$1/examples/shop" examples/ && chmod -R a+rX deploy examples
+		cp -R "$1/deploy" . && cp -R "$1/examples/shop" "$1/examples/applications" examples/ && chmod -R a+rX deploy examples
 		grep -rlE "$4" deploy examples | xargs sed -Ei "s#$4#\1$5#g"
 		install "$1/integration/shop/systemctl" bin/
 		share() { ln "$1" "bin/$2" || install "$1" "bin/$2"; } # all labs then use the same pages of memory
@@ -257,7 +267,9 @@ func (d *deployment) installEdge(s *site) (key string, err error) {
 	if err == nil {
 		err = os.WriteFile(s.edge.Path("/etc/resolv.conf"), []byte(d.nameServers(s)), 0o644)
 	}
-	if err == nil {
+	if err == nil && d.app.foreign() {
+		err = errors.Join(d.unpack(s.edge), d.step(s.edge, s, "vault"))
+	} else if err == nil {
 		err = d.step(s.edge, s, "application")
 	}
 	if err != nil {
@@ -301,7 +313,7 @@ stub-zone:
 
 // script returns a step of the README, with the variables of a site. The site may be nil.
 func (d *deployment) script(s *site, step string) string {
-	variables := "ENGINE=" + d.engine.name
+	variables := "ENGINE=" + d.engine.name + " APP=" + d.app.name
 	if s != nil {
 		variables += fmt.Sprintf(" SITE=%s N=%d NODE=%s", s.name, s.number, s.node)
 	}
@@ -391,6 +403,9 @@ func (d *deployment) logs() map[string]testkit.Log {
 		}
 		if s.store != "" {
 			all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
+		}
+		if d.app.foreign() {
+			all["web-"+s.name] = testkit.Log(s.edge.Path("/var/log/apache2/error.log"))
 		}
 		if s.restorer != "" {
 			all[s.restorer] = testkit.Log(s.database.Path("/var/log/pharos.log"))

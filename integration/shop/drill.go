@@ -54,7 +54,7 @@ func (n *night) drill(s *site) error {
 	_, err = run(s.edge, `if { find /srv/drills /srv/outside -mindepth 1; grep -ls /drills/ /proc/*/mountinfo; true; } | grep .; then exit 1; fi`)
 	for _, other := range n.sites {
 		_, rows, errRows := n.readRows(other)
-		files, errFiles := listFiles(other.edge.Path(uploads))
+		files, errFiles := n.app.listFiles(other.edge.Path(n.app.uploads))
 		if err = errors.Join(err, errRows, errFiles); slices.Contains(append(rows, files...), -1) {
 			return fmt.Errorf("%s has the order of the drill", other.name)
 		}

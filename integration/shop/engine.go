@@ -33,7 +33,7 @@ type engine struct {
 	prepare string // the comment in docs/recovery.md above the commands that precede a restore; "" for none
 	// restore restores the database to the time $AT in /var/lib/restored, and starts a server there.
 	restore      string
-	restoredRows string // prints the orders in that server
+	restoredRows string // runs the query in its next argument on that server
 	stopRestored string
 	copyTable    string // the comment in docs/recovery.md above the command that copies a table back
 }
@@ -73,7 +73,7 @@ var postgresql = engine{
 	restore: `start=$(pharos replication restore shopdb --at "$AT" --to /var/lib/restored --config /etc/pharos/pharos.yaml | tail -n 1)
 		eval "$start"
 		until sudo -u postgres psql -p 5433 -c 'SELECT 1'; do test -e /var/lib/restored/postmaster.pid; sleep 0.2; done`,
-	restoredRows: `sudo -u postgres psql -p 5433 -At shop -c 'SELECT id FROM orders'`,
+	restoredRows: `sudo -u postgres psql -p 5433 -At shop -c`,
 	stopRestored: `sudo -u postgres /usr/lib/postgresql/VERSION/bin/pg_ctl -D /var/lib/restored -m immediate stop`,
 	copyTable:    "dropped table",
 }
@@ -103,7 +103,7 @@ var mariadb = engine{
 	weigh:        `mariadb -N shop -e 'SELECT count(*), sum(crc32(t)) FROM ballast'`,
 	prepare:      "second server of mariadb",
 	restore:      `pharos replication restore shopdb --at "$AT" --dsn-file new.dsn --config /etc/pharos/pharos.yaml`,
-	restoredRows: `mariadb -S /run/mysqld/restored.sock -N -e 'SELECT id FROM shop.orders'`,
+	restoredRows: `mariadb -S /run/mysqld/restored.sock -N shop -e`,
 	stopRestored: `mariadb-admin -S /run/mysqld/restored.sock shutdown; while [ -e /run/mysqld/restored.sock ]; do sleep 0.1; done`,
 	copyTable:    "dropped table of mariadb",
 }

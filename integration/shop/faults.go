@@ -85,7 +85,7 @@ func (f *faults) powerOn(sites []*site) error {
 		if s.router != nil {
 			_, err = run(s.router, "systemctl start bird")
 		}
-		_, failed := run(s.edge, "systemctl start versitygw shop haproxy "+s.nodeUnits())
+		_, failed := run(s.edge, "systemctl start versitygw "+f.app.units+" "+s.nodeUnits())
 		f.startDatabase(s.database)
 		if s.restorer != "" && failed == nil {
 			_, failed = run(s.database, "systemctl start pharos")

@@ -67,7 +67,7 @@ func (n *night) losePower() (outage time.Duration) {
 	read()
 	testkit.Eventually(n.t, func() error {
 		for _, s := range n.sites {
-			files, err := readFiles(s.edge.Path(uploads))
+			files, err := n.app.readFiles(s.edge.Path(n.app.uploads))
 			if i := slices.IndexFunc(acknowledged, func(o judge.Order) bool { return !slices.Contains(files, o.ID) }); i >= 0 {
 				return fmt.Errorf("%s lacks the file of %+v (%v)", s.name, acknowledged[i], err)
 			}

@@ -44,7 +44,7 @@ func main() {
 // converse sets the shop up and carries out the typed steps.
 func converse(t *terminal, e engine) {
 	fmt.Println("Setting up examples/shop with " + e.name + ". This takes about 30 seconds.")
-	n := newNight(t, e, 1, variant{size: usualSize, volatile: true})
+	n := newNight(t, e, 1, variant{size: usualSize, app: &ownShop, volatile: true})
 	fmt.Printf("\n%s  %-24s %s\n\nFor example: run city-a pharos status\n\n", stepsHelp(), "quit", "repair everything, and print the verdict of the judge")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var printer sync.WaitGroup

@@ -46,7 +46,7 @@ func newNight(t lab.TB, e engine, seed uint64, v variant) *night {
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "first backup") })
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "doctor") }) // sessions and replicas are still starting
 	d.must(d.syncDisks())
-	testkit.Eventually(t, n.ready)
+	d.must(n.operate(testkit.Timeout, n.ready)) // the application may have started at city-b first
 	n.begun.Store(true)
 	time.Sleep(time.Second) // the first failure meets the full load
 	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
@@ -241,10 +241,13 @@ func (n *night) readMorning() {
 	n.must(err)
 	file, err := n.site(last.File)
 	n.must(err)
-	n.record.Morning.Files, err = readFiles(file.edge.Path(uploads))
-	n.must(err)
 	testkit.Eventually(n.t, func() (err error) {
-		_, n.record.Morning.Rows, err = n.readRows(row)
+		m := &n.record.Morning
+		if n.app.foreign() {
+			m.Rows, m.Files, err = n.browse()
+		} else if m.Files, err = n.app.readFiles(file.edge.Path(n.app.uploads)); err == nil {
+			_, m.Rows, err = n.readRows(row)
+		}
 		return err
 	})
 	client := api.NewSocketClient(row.socket())

@@ -79,7 +79,7 @@ func (d *deployment) restoreRows(s *site, r *judge.Restore, at time.Time, script
 	if _, err := run(s.database, restore+d.engine.restore); err != nil {
 		return err
 	}
-	out, err := run(s.database, d.engine.restoredRows+"\n{ true\n"+script+"\n} >&2")
+	out, err := run(s.database, d.engine.restoredRows+` "`+d.app.orders+`"`+"\n{ true\n"+script+"\n} >&2")
 	for _, word := range strings.Fields(out) {
 		id, invalid := strconv.Atoi(word)
 		r.Orders, err = append(r.Orders, id), errors.Join(err, invalid)
@@ -98,7 +98,7 @@ func (d *deployment) restoreFiles(s *site, r *judge.Restore) error {
 	_, err = run(s.database, fmt.Sprintf("rm -rf %[1]s; pharos replication restore %s --at %s --to %[1]s --config /etc/pharos/pharos.yaml",
 		to, r.Dataset, r.From.UTC().Format(time.RFC3339Nano)))
 	if err == nil {
-		r.Orders, err = readFiles(s.database.Path(to))
+		r.Orders, err = d.app.readFiles(s.database.Path(to))
 	}
 	return err
 }

@@ -28,8 +28,8 @@ var restoreSteps = []step{
 	{"ballast", "SITE", "add data to both the files and the database there, and back them up", changes, atSite((*night).addBallast)},
 	{"intact", "SITE", "the ballast and the files of all orders there have the right content", harmless, atSite((*night).checkIntact)},
 	{"destroy", "SITE...", "the sites lose power, their files, their database and all that their nodes have stored", disturbs, atSites((*night).destroy)},
-	{"overwrite", "SITE", "overwrite all files there", disturbs, atSite(func(_ *night, s *site) error {
-		_, err := run(s.edge, `find `+uploads+` -type f -exec shred -n 1 -x {} +`)
+	{"overwrite", "SITE", "overwrite all files there", disturbs, atSite(func(n *night, s *site) error {
+		_, err := run(s.edge, `find `+n.app.uploads+` -type f -exec shred -n 1 -x {} +`)
 		return err
 	})},
 	{"new-replica", "SITE", "set up its database again, as a replica of city-a", changes, atSite((*night).newReplica)},
@@ -68,7 +68,7 @@ func (d *deployment) installRestorers() error {
 
 func (n *night) addBallast(s *site) error {
 	size := fmt.Sprintf("MIB=%d\n", n.mib)
-	_, files := run(s.edge, size+`install -d -o shop -m 750 `+uploads+`/ballast; cd `+uploads+`/ballast
+	_, files := run(s.edge, size+`install -d -o shop -m 750 `+n.app.uploads+`/ballast; cd `+n.app.uploads+`/ballast
 		head -c ${MIB}M /dev/urandom | setpriv --reuid shop --regid shop --clear-groups split -b 1M -a 4`)
 	_, rows := run(s.database, size+n.engine.ballast)
 	_, err := run(s.edge, "pharos replication run uploads-backup; pharos replication run shopdb")
@@ -79,7 +79,7 @@ func (n *night) addBallast(s *site) error {
 
 // weigh returns the checksums of the ballast at a site. That of the files covers their owners, modes and times.
 func (d *deployment) weigh(s *site) (string, error) {
-	files, err := run(s.edge, `cd `+uploads+`; { stat -c '%U %G %a' .; stat -c '%n %U %G %a %Y' ballast/*; cat ballast/*; } | cksum`)
+	files, err := run(s.edge, `cd `+d.app.uploads+`; { stat -c '%U %G %a' .; stat -c '%n %U %G %a %Y' ballast/*; cat ballast/*; } | cksum`)
 	rows, failed := run(s.database, d.engine.weigh)
 	return files + rows, errors.Join(err, failed)
 }
@@ -88,8 +88,8 @@ func (n *night) checkIntact(s *site) error {
 	if weight, err := n.weigh(s); err != nil || weight != n.weight {
 		return errors.Join(fmt.Errorf("found the checksums %q, expected %q", weight, n.weight), err)
 	}
-	all, err := listFiles(s.edge.Path(uploads))
-	right, failed := readFiles(s.edge.Path(uploads)) // it may have newer files too
+	all, err := n.app.listFiles(s.edge.Path(n.app.uploads))
+	right, failed := n.app.readFiles(s.edge.Path(n.app.uploads)) // it may have newer files too
 	slices.Sort(right)
 	if wrong := slices.DeleteFunc(all, func(id int) bool { _, found := slices.BinarySearch(right, id); return found }); len(wrong) > 0 {
 		return fmt.Errorf("the files of the orders %v have a wrong content", wrong)
@@ -101,7 +101,7 @@ func (n *night) checkIntact(s *site) error {
 func (n *night) destroy(sites []*site) error {
 	const forget = "if [ -d /var/lib/pharos ]; then find /var/lib/pharos* -mindepth 1 -maxdepth 1 ! -name node.key ! -name .ssh -exec rm -r {} +; fi\n"
 	return errors.Join(n.faults.powerOff(sites), n.forSites(sites, func(s *site) error {
-		_, edge := run(s.edge, forget+"find "+uploads+" -mindepth 1 -delete")
+		_, edge := run(s.edge, forget+"find "+n.app.uploads+" -mindepth 1 -delete")
 		_, database := run(s.database, forget+"rm -rf "+n.engine.data+" /var/lib/mysql/")
 		return errors.Join(edge, database)
 	}))
@@ -160,7 +160,7 @@ func (n *night) interrupt(node string) error {
 	}
 	for round := range n.rounds {
 		hosts := map[string]*lab.Machine{"uploads-backup": s.edge, "shopdb": s.database}
-		before := map[string]uint64{"uploads-backup": inode(s.edge, uploads), "shopdb": inode(s.database, n.engine.data)}
+		before := map[string]uint64{"uploads-backup": inode(s.edge, n.app.uploads), "shopdb": inode(s.database, n.engine.data)}
 		r, err := n.killInEachStep(s, victim, time.Duration(round)*400*time.Millisecond)
 		if err != nil {
 			return err

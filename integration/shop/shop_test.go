@@ -44,6 +44,7 @@ func prioritize() (restore func()) {
 // shortNights are the nights of 'make test-system'.
 var shortNights = []string{
 	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb", "quiet-postgresql",
+	"city-a-lost-mediawiki",
 }
 
 // usualNight is the duration of most nights, with their setup.
@@ -68,6 +69,40 @@ func TestFixedNights(t *testing.T) {
 	}
 }
 
+// deletedByMistake is a night that only the other applications can play: our shop deletes nothing.
+const deletedByMistake = `with-restores
+wait 62s
+delete-orders
+run city-a pharos failover repair --at $(date -u -d '1 minute ago' +%FT%TZ) --reason INC-12
+finish city-a
+await city-a`
+
+// TestApplications plays five nights with each application of examples/applications.
+func TestApplications(t *testing.T) {
+	for _, app := range applications {
+		for _, name := range []string{"city-a-lost", "drain", "both-cities-lost", "deleted-by-mistake", "drill"} {
+			night := name + "-" + app.name
+			var options []tier.Option
+			if slices.Contains(shortNights, night) {
+				options = append(options, tier.AlsoSystem)
+			}
+			t.Run(night, func(t *testing.T) {
+				tier.Soak(t, 3*time.Minute, options...)
+				t.Parallel()
+				script := deletedByMistake
+				if name != "deleted-by-mistake" {
+					script = document(t, "integration/shop/nights/"+name+".txt")
+				}
+				v := variantFor(script, size{orders: 2 * time.Second}) // MediaWiki needs 0.7 s of a core for one
+				v.app = app
+				n := newNight(t, app.engine, 1, v)
+				n.play(script)
+				n.judge(t, night, n.morning())
+			})
+		}
+	}
+}
+
 // TestFullSizeNights plays the nights with restores at full size. The loss of the city needs 20 GiB of memory.
 func TestFullSizeNights(t *testing.T) {
 	twice := usualSize
@@ -76,7 +111,7 @@ func TestFullSizeNights(t *testing.T) {
 		name string
 		size size
 	}{
-		{"city-destroyed", size{orders: 200, mib: 1024, rounds: 1}},
+		{"city-destroyed", size{orders: time.Second / 200, mib: 1024, rounds: 1}},
 		{"ransomware", twice},
 		{"repair-owner-killed", twice},
 		{"repair-restorer-killed", twice},

@@ -48,6 +48,7 @@ var basicSteps = []step{
 		return err
 	})},
 	{"drop-table", "SITE", "drop the table of orders on the primary there", disturbs, atSite((*night).dropTable)},
+	{"delete-orders", "", "delete the first five orders with their files, in another application than the shop", disturbs, func(n *night, _ []string) error { return n.deleteOrders() }},
 	{"restore-table", "SITE", "restore it as docs/recovery.md says", changes, atSite((*night).restoreTable)},
 	{"lose-backups", "SITE", "delete all backups in the vault there, wait for the alarms, and run their advice", disturbs, atSite((*night).loseBackups)},
 	{"new-owner", "SITE", "create a database with a new owner on the primary there", changes, atSite(func(n *night, s *site) error {

@@ -81,7 +81,7 @@ func newReader(t *testing.T) *reader {
 	t.Helper()
 	topology := lab.Default()
 	topology.Bare = true
-	d := &deployment{t: t, engine: postgresql.installed(t), lab: lab.New(t, topology)}
+	d := &deployment{t: t, engine: postgresql.installed(t), lab: lab.New(t, topology), variant: variant{app: &ownShop}}
 	for _, spec := range topology.Sites {
 		host := d.lab.Site(spec.Name).AddMachine("host-"+spec.Name, 5)
 		d.sites = append(d.sites, &site{name: spec.Name, node: spec.Name, edge: host, database: host})
@@ -205,7 +205,7 @@ func (r *reader) customerOutput() string {
 // the count of the tutorial.
 func (r *reader) checkOrders(t *testing.T) {
 	rows, err := run(r.sites[0].edge, `sudo -iu postgres psql -At shop -c 'SELECT id FROM orders'`)
-	files, failed := readFiles(r.sites[0].edge.Path("/srv/shop/uploads"))
+	files, failed := r.app.readFiles(r.sites[0].edge.Path("/srv/shop/uploads"))
 	r.must(errors.Join(err, failed))
 	acknowledged := regexp.MustCompile(`(?m)^(\d+) \{`).FindAllStringSubmatch(r.customerOutput(), -1)
 	for _, order := range acknowledged {

@@ -4,16 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
+	"net/http/cookiejar"
 	"net/netip"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,7 +25,6 @@ const (
 	orderTimeout = 5 * time.Second
 	watchEvery   = 400 * time.Millisecond
 	watchTimeout = 2 * time.Second
-	uploads      = "/srv/s3/shop/uploads"
 )
 
 var localhost = netip.MustParseAddr("127.0.0.1")
@@ -39,6 +34,8 @@ var localhost = netip.MustParseAddr("127.0.0.1")
 type witness struct {
 	*deployment
 	databases map[*site]*sql.DB
+	customer  customer // nil for our own shop
+	cookies   http.CookieJar
 	stop      func()
 	begun     atomic.Bool // the setup has ended
 
@@ -50,7 +47,11 @@ type witness struct {
 func newWitness(d *deployment) *witness {
 	d.t.Helper()
 	w := &witness{deployment: d, databases: map[*site]*sql.DB{}}
-	w.record = judge.Record{Rows: map[string]*judge.History{}, Files: map[string]*judge.History{}, StoreSites: map[string]string{}}
+	w.cookies, _ = cookiejar.New(nil) // it has no errors
+	if d.app.foreign() {
+		w.customer = d.app.newCustomer()
+	}
+	w.record = judge.Record{FilesNeedRows: d.app.foreign(), Rows: map[string]*judge.History{}, Files: map[string]*judge.History{}, StoreSites: map[string]string{}}
 	for _, s := range d.sites {
 		db, err := d.engine.open(s.database.Dial, s.database.Address.String())
 		d.must(err)
@@ -105,9 +106,12 @@ func (w *witness) keepOrdering(ctx context.Context) {
 	var orders sync.WaitGroup
 	defer orders.Wait()
 	id, ticks := 0, 0
-	every(ctx, time.Second/time.Duration(w.orders), func() {
-		if ticks++; !w.begun.Load() && ticks%w.orders != 0 {
+	every(ctx, w.size.orders, func() {
+		if ticks++; !w.begun.Load() && ticks%int(max(1, time.Second/w.size.orders)) != 0 {
 			return
+		}
+		if !w.begun.Load() && w.app.foreign() {
+			orders.Wait() // its first requests fill caches
 		}
 		id++
 		o := judge.Order{ID: id, Began: time.Now()}
@@ -124,33 +128,47 @@ func (w *witness) keepOrdering(ctx context.Context) {
 	})
 }
 
-// order resolves the name of the shop and orders there, over a new connection.
-func (w *witness) order(o *judge.Order) error {
+// visit resolves the name of the shop. Each request of the visit has a new connection to that address.
+func (w *witness) visit() (visit, error) {
 	answer, err := lab.AskFrom(w.internet.Host, localhost, name)
 	if err != nil {
-		return err
+		return visit{}, err
 	}
 	if len(answer.Addresses) == 0 {
-		return fmt.Errorf("the resolver answers %s", answer)
+		return visit{}, fmt.Errorf("the resolver answers %s", answer)
 	}
-	client := http.Client{Timeout: orderTimeout, Transport: &http.Transport{
+	return visit{answer.Addresses[0], &http.Client{Timeout: orderTimeout, Jar: w.cookies, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, orderTimeout) // the transport continues to dial after a request has ended
 			defer cancel()
-			return w.internet.Dial(ctx, network, address)
+			return w.internet.Dial(ctx, network, netip.AddrPortFrom(answer.Addresses[0], 80).String())
 		},
-	}}
-	response, err := client.Post(fmt.Sprintf("http://%s/orders/%d", answer.Addresses[0], o.ID), "", nil)
+	}}}, nil
+}
+
+// order places an order, and notes the sites that have stored it. Only our own shop names them.
+func (w *witness) order(o *judge.Order) error {
+	v, err := w.visit()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode != http.StatusOK {
-		return errors.Join(fmt.Errorf("%s: %s", answer, strings.Join(strings.Fields(string(body)), " ")), err)
+	if w.customer == nil {
+		return v.call(request{method: http.MethodPost, path: fmt.Sprintf("/orders/%d", o.ID)}, o)
 	}
-	return json.Unmarshal(body, o)
+	if err := w.customer.order(v, o.ID); err != nil {
+		return err
+	}
+	o.File = w.sites[slices.IndexFunc(w.sites, func(s *site) bool { return s.address == v.address })].name
+	for _, s := range w.sites {
+		if i, orders, _ := w.readRows(s); i.Writable && slices.Contains(orders, o.ID) {
+			o.Row = s.name
+			return nil
+		}
+	}
+	last, _ := w.lastOrder() // its server has been lost or fenced this moment
+	o.Row = last.Row
+	return nil
 }
 
 // lastOrder returns the newest order that was acknowledged. found is false if there is none.
@@ -230,7 +248,7 @@ func (w *witness) readRows(s *site) (i judge.Inspection, orders []int, err error
 	if err := w.databases[s].QueryRowContext(ctx, w.engine.writable).Scan(&i.Writable); err != nil {
 		return i, nil, err
 	}
-	rows, err := w.databases[s].QueryContext(ctx, "SELECT id FROM orders")
+	rows, err := w.databases[s].QueryContext(ctx, w.app.orders)
 	if err != nil {
 		return i, nil, err
 	}
@@ -247,28 +265,7 @@ func (w *witness) readRows(s *site) (i judge.Inspection, orders []int, err error
 
 func (w *witness) watchFiles(s *site) {
 	i := judge.Inspection{Began: time.Now()}
-	if orders, err := listFiles(s.edge.Path(uploads)); err == nil {
+	if orders, err := w.app.listFiles(s.edge.Path(w.app.uploads)); err == nil {
 		w.with(func(r *judge.Record) { r.Files[s.name].Add(i, orders) })
 	}
-}
-
-// listFiles returns the orders that have a file in a folder.
-func listFiles(dir string) ([]int, error) {
-	entries, err := os.ReadDir(dir)
-	var orders []int
-	for _, e := range entries {
-		if id, err := strconv.Atoi(e.Name()); err == nil {
-			orders = append(orders, id)
-		}
-	}
-	return orders, err
-}
-
-// readFiles returns the orders whose file in a folder has the right content.
-func readFiles(dir string) ([]int, error) {
-	orders, err := listFiles(dir)
-	return slices.DeleteFunc(orders, func(id int) bool {
-		text, _ := os.ReadFile(fmt.Sprintf("%s/%d", dir, id))
-		return string(text) != fmt.Sprintf("order %d\n", id)
-	}), err
 }

@@ -38,7 +38,8 @@ type Record struct {
 	Attempts      []Command // planned work that may fail; only the advice in its errors is judged
 	Restores      []Restore
 
-	StoreSites map[string]string // the site of each store
+	StoreSites    map[string]string // the site of each store
+	FilesNeedRows bool              // the customer finds a file only through its row
 }
 
 // Order is one attempt of the customer.

@@ -12,7 +12,7 @@ import (
 func (v *verdict) judgeSilence() {
 	v.judgeMorning(SilentRow, "rows", v.Morning.Rows, func(o Order, at time.Time) bool { return v.givenUp(v.Rows, o, at) })
 	v.judgeMorning(SilentFile, "files", v.Morning.Files, func(o Order, at time.Time) bool {
-		return v.stillAwaited(o, at) || !v.certain(o, backupOfFiles, at)
+		return v.stillAwaited(o, at) || !v.certain(o, backupOfFiles, at) || v.FilesNeedRows && v.givenUp(v.Rows, o, at)
 	})
 	v.judgeWriters()
 	for _, h := range v.Healthy {

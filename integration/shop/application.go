@@ -1,0 +1,173 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"image"
+	"image/color"
+	"image/png"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/lab/lab"
+	"github.com/scloudstack/pharos/integration/shop/judge"
+)
+
+// application is the program in which the customer orders: our shop, or a package of Debian that takes its place as
+// examples/applications says. An order is a row and a file there too: a page, a post or an issue with a picture.
+type application struct {
+	name    string
+	units   string         // on an edge host
+	uploads string         // the folder with the files
+	file    *regexp.Regexp // matches the path of a file in that folder, with the number of its order
+	content func(order int) []byte
+	orders  string // query for the numbers of the orders
+
+	// Our shop has none of these.
+	engine      engine
+	folders     []string // that the packages have in /var
+	without     string   // removes the parts of the other applications from the web server
+	newCustomer func() customer
+}
+
+func (a *application) foreign() bool { return a.newCustomer != nil }
+
+var ownShop = application{
+	name: "shop", units: "shop haproxy", uploads: "/srv/s3/shop/uploads", file: regexp.MustCompile(`^(\d+)$`),
+	content: func(order int) []byte { return fmt.Appendf(nil, "order %d\n", order) },
+	orders:  "SELECT id FROM orders",
+}
+
+var pictureFile = regexp.MustCompile(`[Oo]rder-(\d+)\.png$`)
+
+var applications = []*application{{
+	name: "mediawiki", units: "apache2", uploads: "/var/lib/mediawiki/images", file: pictureFile, content: picture,
+	orders: "SELECT substr(page_title, 7) FROM page WHERE page_namespace = 0 AND page_title LIKE 'Order%'",
+	engine: mariadb, folders: []string{"lib/mediawiki", "lib/php", "cache/mediawiki", "log/mediawiki"}, without: "a2dismod passenger",
+	newCustomer: func() customer { return &mediawiki{} },
+}, {
+	name: "wordpress", units: "apache2", uploads: "/var/lib/wordpress/wp-content/uploads", file: pictureFile, content: picture,
+	orders: "SELECT substr(post_title, 7) FROM wp_posts WHERE post_status = 'publish' AND post_title LIKE 'Order %'",
+	engine: mariadb, folders: []string{"lib/wordpress", "lib/php"}, without: "a2dismod passenger; a2disconf mediawiki",
+	newCustomer: func() customer { return wordpress{} },
+}, {
+	name: "redmine", units: "apache2", uploads: "/var/lib/redmine/default/files", file: pictureFile, content: picture,
+	orders: "SELECT substr(subject, 7) FROM issues",
+	engine: postgresql, folders: []string{"lib/redmine", "cache/redmine", "log/redmine"}, without: "a2dismod 'php*'; a2disconf mediawiki",
+	newCustomer: func() customer { return redmine{} },
+}}
+
+// picture returns one pixel, whose color is the number of an order.
+func picture(order int) []byte {
+	pixel := image.NewRGBA(image.Rect(0, 0, 1, 1))
+	pixel.Set(0, 0, color.RGBA{R: byte(order >> 8), G: byte(order), A: 255})
+	var file bytes.Buffer
+	_ = png.Encode(&file, pixel) // a buffer has no errors
+	return file.Bytes()
+}
+
+// unpack does the same on an edge host as the installation of the application's packages. /usr and /etc have their files.
+func (d *deployment) unpack(m *lab.Machine) error {
+	_, err := run(m, "mount -t tmpfs -o mode=755 cache /var/cache")
+	for _, folder := range append([]string{"lib/apache2", "log/apache2"}, d.app.folders...) {
+		if out, failed := exec.Command("cp", "-aT", "/var/"+folder, m.Path("/var/"+folder)).CombinedOutput(); failed != nil {
+			err = errors.Join(err, fmt.Errorf("%w: %s", failed, out))
+		}
+	}
+	_, failed := run(m, d.app.without)
+	return errors.Join(err, failed)
+}
+
+func (d *deployment) installApplication(s *site) error {
+	for _, step := range []string{d.app.name, "web server", "privileges"} {
+		if err := d.step(s.edge, s, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// files returns the orders that have a file in a folder, with the paths of those.
+func (a *application) files(dir string) (map[int]string, error) {
+	paths := map[int]string{}
+	return paths, fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
+		switch m := a.file.FindStringSubmatch(path); {
+		case path == ".":
+			return err // other folders may vanish meanwhile
+		case path == ".pharos":
+			return fs.SkipDir
+		case m != nil && !e.IsDir():
+			order, _ := strconv.Atoi(m[1])
+			paths[order] = dir + "/" + path
+		}
+		return nil
+	})
+}
+
+// listFiles returns the orders that have a file in a folder.
+func (a *application) listFiles(dir string) ([]int, error) {
+	paths, err := a.files(dir)
+	return slices.Collect(maps.Keys(paths)), err
+}
+
+// readFiles returns the orders whose file in a folder has the right content.
+func (a *application) readFiles(dir string) ([]int, error) {
+	paths, err := a.files(dir)
+	return slices.DeleteFunc(slices.Collect(maps.Keys(paths)), func(order int) bool {
+		found, _ := os.ReadFile(paths[order])
+		return !bytes.Equal(found, a.content(order))
+	}), err
+}
+
+// browse returns the orders that the application shows, and those whose picture it serves.
+func (w *witness) browse() (rows, files []int, err error) {
+	v, err := w.visit()
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := w.customer.list(v)
+	for order, e := range all {
+		var found []byte
+		failed := v.call(request{path: e.picture}, &found)
+		if _, answered := errors.AsType[statusError](failed); !answered {
+			err = errors.Join(err, failed)
+		}
+		if rows = append(rows, order); bytes.Equal(found, picture(order)) {
+			files = append(files, order)
+		}
+	}
+	return rows, files, err
+}
+
+// deleteOrders lets an administrator delete the first orders. The mistake lasts until a run has restored them.
+func (w *witness) deleteOrders() error {
+	v, err := w.visit()
+	if err != nil || w.customer == nil {
+		return errors.Join(errors.New("found no application that deletes orders"), err)
+	}
+	now := time.Now()
+	w.with(func(r *judge.Record) {
+		r.Mistakes = append(r.Mistakes, judge.Mistake{Period: judge.Period{From: now, To: now.Add(time.Hour)}, RestoredTo: now})
+	})
+	all, err := w.customer.list(v)
+	if len(all) < 5 {
+		return errors.Join(fmt.Errorf("found %d orders, expected 5", len(all)), err)
+	}
+	first := slices.Sorted(maps.Keys(all))[:5]
+	for _, order := range first {
+		err = errors.Join(err, w.customer.remove(v, all[order]))
+	}
+	rows, failed := w.customer.list(v)
+	files, unread := w.app.files(w.sites[0].edge.Path(w.app.uploads))
+	if _, left := rows[first[0]]; left || files[first[0]] != "" {
+		err = errors.Join(err, fmt.Errorf("order %d was not deleted", first[0]))
+	}
+	return errors.Join(err, failed, unread)
+}
