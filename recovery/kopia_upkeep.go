@@ -14,6 +14,7 @@ import (
 
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
+	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 )
@@ -100,6 +101,22 @@ func noteFailedSweep(ctx context.Context, w repo.DirectRepositoryWriter, failure
 	return maintenance.SetSchedule(ctx, w, s)
 }
 
+// liveRewrites keeps kopia from copying deleted blocks when it merges small packs. Each copy would make them new again, so
+// that they never reached the age at which they are dropped: expired data would stay in the store.
+type liveRewrites struct{ repo.DirectRepositoryWriter }
+
+func (w liveRewrites) ContentReader() content.Reader {
+	return liveContents{w.DirectRepositoryWriter.ContentReader()}
+}
+
+type liveContents struct{ content.Reader }
+
+// IteratePacks leaves out the deleted blocks. Their packs stay until they are dropped: kopia looks for unused packs elsewhere.
+func (r liveContents) IteratePacks(ctx context.Context, o content.IteratePackOptions, found content.IteratePacksCallback) error {
+	o.IncludePacksWithOnlyDeletedContent = o.IncludePacksWithOnlyDeletedContent && !o.IncludeContentInfos
+	return r.Reader.IteratePacks(ctx, o, found)
+}
+
 // freeSpace runs kopia's maintenance if that is due. It returns the error of the last attempt, because the next one may be a
 // day away.
 func (r *Repository) freeSpace(ctx context.Context, w repo.DirectRepositoryWriter) error {
@@ -108,7 +125,7 @@ func (r *Repository) freeSpace(ctx context.Context, w repo.DirectRepositoryWrite
 	}
 	_ = os.Setenv("KOPIA_IGNORE_MAINTENANCE_REWRITE_ERROR", "true") // or a damaged block that nothing needs would stop it for good
 	var packs sweep
-	err := snapshotmaintenance.Run(context.WithValue(ctx, sweepKey{}, &packs), sharedSegments{w, new(sync.Map)}, maintenance.ModeAuto, false, safety)
+	err := snapshotmaintenance.Run(context.WithValue(ctx, sweepKey{}, &packs), liveRewrites{sharedSegments{w, new(sync.Map)}}, maintenance.ModeAuto, false, safety)
 	if err = cmp.Or(err, packs.failure()); err != nil {
 		return errors.Join(err, noteFailedSweep(ctx, w, packs.failure()))
 	}

@@ -65,3 +65,25 @@ func TestStoreFailsWhilePacksAreDeleted(t *testing.T) {
 		}
 	}
 }
+
+// A deleted block that is copied to a new pack in each cycle is never dropped.
+func TestMaintenanceCopiesNoDeletedBlocks(t *testing.T) {
+	defer func(former maintenance.SafetyParameters) { safety = former }(safety)
+	safety = maintenance.SafetyNone
+	safety.RequireTwoGCCycles = true
+	b := newBench(t)
+	r := b.open()
+	expired := random(1, 1000)
+	id, _, _ := r.hash(expired).ContentID()
+	for _, data := range [][]byte{expired, random(2, 1001)} {
+		b.put("a", data)
+		b.backup(r, true)
+	}
+	before, err := r.kopia.ContentInfo(t.Context(), id)
+	check(t, err)
+	check(t, r.Expire(t.Context(), Retention{Last: 1}))
+	after, err := r.kopia.ContentInfo(t.Context(), id)
+	if err != nil || !after.Deleted || after.PackBlobID != before.PackBlobID {
+		t.Errorf("found %+v (%v), expected a deleted block in %s", after, err, before.PackBlobID)
+	}
+}
