@@ -258,6 +258,28 @@ func TestMariaDBDumpBesideNewTables(t *testing.T) {
 	}
 }
 
+// After a loss of power, a file can have its new size with zeros in place of the rows. The server's quick check misses that.
+func TestMariaDBDumpOfCrashedTable(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, b := createMariaDB(t), newBackup(t)
+	m.sql("CREATE TABLE stock.words (w TEXT) ENGINE MyISAM; INSERT INTO stock.words SELECT 'lighthouse' FROM stock.seq_1_to_10; FLUSH TABLES")
+	file, err := os.OpenFile(strings.TrimSpace(m.sql("SELECT @@datadir"))+"stock/words.MYD", os.O_WRONLY, 0)
+	if err == nil {
+		_, err = file.WriteAt(make([]byte, 20), 180) // the last row
+	}
+	if err := errors.Join(err, file.Close()); err != nil {
+		t.Fatal(err)
+	}
+	b.stream(m, true)
+	point := b.base()
+	b.wait()
+	restored, _ := b.restoreDirectory(point)
+	if got := strings.TrimSpace(restored.sql("SELECT count(w) FROM stock.words")); got != "9" {
+		t.Errorf("found %s rows, expected the 9 that are intact", got)
+	}
+}
+
 // TestMariaDBScratchTable expects that a table that no base backup can have exactly is named everywhere, until it is
 // accepted. The dataset does not fail.
 func TestMariaDBScratchTable(t *testing.T) {

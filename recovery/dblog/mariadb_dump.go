@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-sql-driver/mysql"
+
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -95,13 +97,14 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 // round trips for each table: from another city, a wiki would hang for a minute. So the first attempt reads them
 // without the lock, and counts if the log shows no change of a definition since the snapshot.
 func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
-	if err := m.withBackupLock(ctx, func() error { return d.begin(ctx) }); err != nil {
+	begin := func() error { return m.withBackupLock(ctx, func() error { return d.begin(ctx) }) }
+	err := begin()
+	if d.reopenCrashed(ctx, err) {
+		err = begin()
+	}
+	if err != nil || m.readDefinitions(ctx, d) == nil && d.keptDefinitions(ctx) {
 		return err
 	}
-	if m.readDefinitions(ctx, d) == nil && d.keptDefinitions(ctx) {
-		return nil
-	}
-	*d = dump{snapshot: d.snapshot}
 	if err := execute(ctx, d.snapshot, "ROLLBACK"); err != nil { // a change may wait for its tables
 		return err
 	}
@@ -111,6 +114,25 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 		}
 		return m.readDefinitions(ctx, d)
 	})
+}
+
+// crashedError is that of a table without transactions that a loss of power has damaged.
+type crashedError struct {
+	error
+	table string
+}
+
+func (e crashedError) Error() string {
+	return fmt.Sprintf("%v: run REPAIR TABLE %s, and compare the replicas", e.error, e.table)
+}
+
+// reopenCrashed ends the transaction if err is a crashedError, and reports whether the table can be opened again. A server
+// repairs a table as its myisam_recover_options say, but only when it opens one in which a check has found the damage.
+// Its quick check after a crash misses some, so that each later dump would fail.
+func (d *dump) reopenCrashed(ctx context.Context, err error) bool {
+	crashed, is := errors.AsType[crashedError](err)
+	return is && execute(ctx, d.snapshot, "ROLLBACK", "SET lock_wait_timeout = 5", "CHECK TABLE "+crashed.table,
+		"FLUSH LOCAL TABLES "+crashed.table, "SELECT 1 FROM "+crashed.table+" LIMIT 1", "SET lock_wait_timeout = DEFAULT") == nil
 }
 
 // withBackupLock calls work while no definition and no row of a MyISAM table can change. Other rows can.
@@ -133,6 +155,7 @@ func (m *mariaDB) withBackupLock(ctx context.Context, work func() error) error {
 
 // begin starts the transaction, and reads the tables that have no snapshots. It needs the lock.
 func (d *dump) begin(ctx context.Context) error {
+	*d = dump{snapshot: d.snapshot}
 	err := execute(ctx, d.snapshot, "SET NAMES utf8mb4", dumpSession, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION WITH CONSISTENT SNAPSHOT")
 	if err != nil {
 		return err
@@ -280,6 +303,7 @@ func (d *dump) write(ctx context.Context, to io.Writer) error {
 	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;\n%s\n%s", d.file, d.offset, d.before.Bytes(), loadSession)
 	_, _ = d.lockedRows.WriteTo(w)
 	if err := d.writeTables(ctx, w, false); err != nil {
+		d.reopenCrashed(ctx, err) // for the next run
 		return err
 	}
 	_, _ = fmt.Fprintf(w, "SET system_versioning_insert_history = 0;\n%s", d.after.Bytes())
@@ -292,7 +316,12 @@ func (d *dump) writeTables(ctx context.Context, w io.Writer, locked bool) error 
 		if t.locked != locked {
 			continue
 		}
-		if err := t.write(ctx, d.snapshot, w); err != nil {
+		const crashedOnUsage = 1194
+		err := t.write(ctx, d.snapshot, w)
+		if server, is := errors.AsType[*mysql.MySQLError](err); is && server.Number == crashedOnUsage {
+			err = crashedError{err, t.name}
+		}
+		if err != nil {
 			return fmt.Errorf("dump %s: %w", t.name, err)
 		}
 	}
