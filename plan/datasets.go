@@ -29,6 +29,7 @@ type datasets struct {
 	*execution
 	prepared map[string]uint64 // by dataset: the number of the last copy before the fence
 	ordered  map[string]uint64 // the same since the fence
+	rounds   map[string]int    // the number of those
 	// unreversed is the error with which an unplanned run has left datasets to later steps; nil if it has not.
 	unreversed error
 }
@@ -37,7 +38,7 @@ func newDatasets(x *execution) resource {
 	if len(x.plan.Datasets) == 0 {
 		return nil
 	}
-	return &datasets{execution: x, prepared: map[string]uint64{}, ordered: map[string]uint64{}}
+	return &datasets{execution: x, prepared: map[string]uint64{}, ordered: map[string]uint64{}, rounds: map[string]int{}}
 }
 
 func (p *Plan) datasetNames() []string {
@@ -216,7 +217,8 @@ func (r *datasets) checkSynced(ctx context.Context) Condition {
 	return join("", "", list)
 }
 
-// synced is met if a copy that started after the fence found no changes.
+// synced is met if a copy that started after the fence found no changes. Many applications store a file even if its row is
+// rejected. So two copies are enough if a database was fenced, and later files follow the service.
 func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition {
 	const change = "copy the changes"
 	number, ordered := r.ordered[d.Name]
@@ -225,11 +227,14 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 		return Condition{Text: d.Name + ": " + text, Change: change}
 	}
 	c, changed := r.completed(ctx, d, number)
-	if changed > 0 {
+	if changed > 0 && (r.rounds[d.Name] < 2 || d.Service == "" || len(r.plan.Databases) == 0) {
 		return Condition{Text: fmt.Sprintf("%s had %s", d.Name, words.Count(int(changed), "changed object")), Change: change}
 	}
 	at := r.copyAt(d, r.run.To)
 	c.remarks = append(at.AwaitedFiles(timeOfDay), at.ArrivedText()...)
+	if changed > 0 {
+		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move")
+	}
 	return c
 }
 
@@ -242,7 +247,7 @@ func (r *datasets) sync(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.ordered[d.Name] = number
+		r.ordered[d.Name], r.rounds[d.Name] = number, r.rounds[d.Name]+1
 	}
 	return nil
 }
