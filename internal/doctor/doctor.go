@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -89,6 +92,9 @@ func Subjects() []string { return words.Each(subjects, func(s subject) string { 
 // requestsPerTest is the number of times Input.Timeout that a whole test may take.
 const requestsPerTest = 4
 
+// longestWork is the time after which a test counts as hanging although it uses the processor.
+const longestWork = 5 * time.Minute
+
 // doctor is the state of Run.
 type doctor struct {
 	Input
@@ -108,8 +114,12 @@ func Run(ctx context.Context, in Input) Report {
 	limit := requestsPerTest * in.Timeout
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	abandon, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+in.Timeout)
+	// Work is no hang: on a slow host, the derivation of a key takes longer than that, and can't be interrupted.
+	abandon, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestWork+limit)
 	defer cancel()
+	abandon, cancel = supervise.WithStallLimit(abandon, limit+in.Timeout)
+	defer cancel()
+	go bounded.ReportActivity(abandon, os.Getpid())
 	d := &doctor{Input: in, ctx: ctx}
 	d.findPeers()
 	for _, s := range subjects {
