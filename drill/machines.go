@@ -48,7 +48,7 @@ func (x *execution) newGuest(r *restore) *guest {
 	if r.dataset.Machine() == nil {
 		return nil
 	}
-	name := r.dataset.Name + ".drill-" + x.run.ID
+	name := r.dataset.Name + replication.DrillMark + x.run.ID
 	return &guest{
 		name: name, place: x.plan.place(r.dataset), libvirt: x.cfg.Libvirt, socket: x.cfg.socket(name), ready: make(chan struct{}), log: x.log,
 		open: func(ctx context.Context) (*machine.Stored, error) { return r.dataset.OpenChoice(ctx, r.choice) },

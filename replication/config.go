@@ -132,11 +132,14 @@ func (c Config) elsewhere(d Dataset, reason error) error {
 
 // Find returns the dataset with this name. Its methods verify the records in stores with the keys in c.
 func (c Config) Find(name string) (Dataset, error) {
-	i := slices.IndexFunc(c.Datasets, func(d Dataset) bool { return d.Name == name })
-	if i < 0 {
-		return Dataset{}, fmt.Errorf("%w %q", ErrUnknown, name)
+	for _, d := range c.Datasets {
+		if machine, isMember := d.machineOf(name); isMember { // also a former one, whose recovery points stay
+			d = d.member(machine)
+		}
+		if d.Name == name {
+			d.trust = cmp.Or(d.trust, c.readOnly())
+			return d, nil
+		}
 	}
-	d := c.Datasets[i]
-	d.trust = cmp.Or(d.trust, c.readOnly())
-	return d, nil
+	return Dataset{}, fmt.Errorf("%w %q", ErrUnknown, name)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/machine"
@@ -42,7 +43,8 @@ func (d Dataset) series(target Location) string { return d.Name + "." + target.N
 
 // HasSeries reports whether a machine.Source.Series is that of a configured dataset and target.
 func (c Config) HasSeries(series string) bool {
-	return slices.ContainsFunc(c.Datasets, func(d Dataset) bool { return slices.Contains(words.Each(d.Targets, d.series), series) })
+	d, err := c.Find(series[:max(0, strings.LastIndexByte(series, '.'))])
+	return err == nil && slices.Contains(words.Each(d.Targets, d.series), series)
 }
 
 func (m machineMethod) source(j *job) machine.Source {

@@ -7,7 +7,10 @@ import (
 
 // Machine is a virtual machine that is stored as recovery points. Dataset.Source has only its node, or its site.
 type Machine struct {
-	Name      string   // in libvirt
+	Name string // in libvirt; with Patterns, their text
+	// Patterns are those of path.Match, and "!" in front excludes. With any, the dataset stands for its members.
+	Patterns  []string
+	Pattern   string   // the name of that dataset, in a member
 	SkipDisks []string // target devices, such as vdb
 	// NoCheckpoints makes each run read all data, and leave no bitmap in the images.
 	NoCheckpoints bool

@@ -88,6 +88,16 @@ func (c Config) machineNames() (names []string) {
 	return words.Unique(names)
 }
 
+func (c Config) hasMachine(name string) bool {
+	return slices.ContainsFunc(c.Datasets, func(d Dataset) bool { return d.storesMachine(name) })
+}
+
+// storesMachine reports whether the source of a dataset has this name in libvirt, or is a pattern that matches it.
+func (d Dataset) storesMachine(name string) bool {
+	m := d.Machine()
+	return m != nil && (m.Name == name || m.matches(name))
+}
+
 // watchHypervisor renews the surveys and undoes interrupted backups, until ctx ends.
 func (r *Replicator) watchHypervisor(ctx context.Context, cfg Config) {
 	if cfg.hypervisor() == "" {
@@ -133,8 +143,8 @@ func repeatSurvey(ctx context.Context, cfg Config, publish func(Survey)) error {
 		return err
 	}
 	defer h.Close()
-	for wanted := cfg.machineNames(); ; {
-		s, err := makeSurvey(h, wanted)
+	for {
+		s, err := makeSurvey(h, cfg.hasMachine)
 		if err != nil {
 			return fmt.Errorf("libvirt does not answer: %w", err)
 		}
@@ -146,12 +156,12 @@ func repeatSurvey(ctx context.Context, cfg Config, publish func(Survey)) error {
 	}
 }
 
-func makeSurvey(h *machine.Hypervisor, wanted []string) (Survey, error) {
+func makeSurvey(h *machine.Hypervisor, wanted func(name string) bool) (Survey, error) {
 	names, err := h.Names()
 	slices.Sort(names) // a report is sent when it changes
 	s := Survey{Machines: map[string]machine.Presence{}}
 	for _, name := range names {
-		if slices.Contains(wanted, name) && err == nil {
+		if wanted(name) && err == nil {
 			s.Machines[name], err = h.Presence(name)
 		} else if len(s.Others) < mostOthers {
 			s.Others = append(s.Others, name)
@@ -163,6 +173,7 @@ func makeSurvey(h *machine.Hypervisor, wanted []string) (Survey, error) {
 // whereabouts has the nodes of a machine's site, by the presence of the machine.
 type whereabouts struct {
 	name    string
+	pattern string // see Machine.Pattern
 	with    map[machine.Presence][]string
 	silent  []string // without a survey
 	surveys map[string]Survey
@@ -224,6 +235,9 @@ func (w whereabouts) problem() error {
 		return fmt.Errorf("the machine %s is migrating from %s, or has left it: start it there, or give its new host a node in from.site",
 			w.name, words.Or(slices.Concat(moving, stopped)))
 	}
+	if w.pattern != "" {
+		return blocked("the machine %s is no longer on %s: if it is gone for good, add %q to from.machine of %s", w.name, words.Or(w.with[machine.Absent]), "!"+w.name, w.pattern)
+	}
 	var names []string
 	for _, node := range w.with[machine.Absent] {
 		names = slices.AppendSeq(append(names, w.surveys[node].Others...), maps.Keys(w.surveys[node].Machines))
@@ -265,6 +279,7 @@ func (j *job) findHost() (string, whereabouts) {
 		last = place.Node
 	}
 	w := locate(d.Machine().Name, nodes, j.surveys.all())
+	w.pattern = d.Machine().Pattern
 	if w.strayed = j.cfg.strayHost(d, w.surveys); known.Left {
 		w.left = known.Host
 	}
@@ -280,7 +295,7 @@ func (c Config) strayHost(d Dataset, surveys map[string]Survey) string {
 			continue
 		}
 		if !slices.ContainsFunc(c.Datasets, func(o Dataset) bool {
-			return o.Name != d.Name && o.Machine() != nil && o.Machine().Name == name && o.mayCopy(o.Targets[0], n.Name, n.Site)
+			return o.Name != d.Name && o.storesMachine(name) && o.mayCopy(o.Targets[0], n.Name, n.Site)
 		}) {
 			return n.Name
 		}

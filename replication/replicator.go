@@ -30,12 +30,15 @@ type Replicator struct {
 	surveys surveys
 	client  *store.Client // for the directories of other nodes
 
-	mu        sync.Mutex // guards the fields below
-	cfg       Config
-	jobs      map[string]*job // by dataset and target
-	slots     map[string]dblog.Slot
-	followers map[string]*follower // by dataset
-	changed   chan struct{}
+	mu         sync.Mutex // guards the fields below
+	configured Config
+	members    memberships
+	cfg        Config          // configured, with the members in place of the patterns
+	jobs       map[string]*job // by dataset and target
+	slots      map[string]dblog.Slot
+	followers  map[string]*follower // by dataset
+	changed    chan struct{}        // configured has changed
+	grown      chan struct{}        // members has
 }
 
 // New returns a replicator that does nothing until Run.
@@ -43,19 +46,25 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Replicator {
 	r := &Replicator{log: log, jobs: map[string]*job{}, followers: map[string]*follower{}, changed: make(chan struct{}, 1)}
 	r.trust = &trust{cluster: cluster, config: r.config, log: log}
 	r.client = cfg.newClient(func() (ed25519.PrivateKey, error) { return cluster.Key, nil })
-	r.cfg = cfg.withTrust(r.trust).withClient(r.client)
+	r.members, r.grown = memberships{}, make(chan struct{}, 1)
+	r.configure(cfg)
 	return r
 }
 
 // Reconfigure replaces the settings. Jobs with changed settings start again.
 func (r *Replicator) Reconfigure(cfg Config) {
-	r.mu.Lock()
-	r.cfg = cfg.withTrust(r.trust).withClient(r.client)
-	r.mu.Unlock()
+	r.configure(cfg)
 	select {
 	case r.changed <- struct{}{}:
 	default:
 	}
+}
+
+func (r *Replicator) configure(cfg Config) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.configured = cfg.withTrust(r.trust).withClient(r.client)
+	r.cfg = r.configured.expanded(r.members)
 }
 
 func (r *Replicator) config() Config {
@@ -85,17 +94,34 @@ func (r *Replicator) Run(ctx context.Context) error {
 	r.checkBandwidth()
 	r.surveys.began = time.Now()
 	for {
-		cfg := r.config()
-		r.reconcile(ctx, cfg)
+		r.mu.Lock()
+		cfg := r.configured
+		r.mu.Unlock()
+		r.reconcile(ctx, r.config())
 		stopFollowing := start(ctx, func(ctx context.Context) { r.followServices(ctx, cfg) })
-		stopWatching := start(ctx, func(ctx context.Context) { r.watchHypervisor(ctx, cfg) })
-		select {
-		case <-ctx.Done():
-		case <-r.changed:
-		}
+		stopWatching := start(ctx, func(ctx context.Context) {
+			defer start(ctx, func(ctx context.Context) { r.watchPatterns(ctx, cfg) })()
+			r.watchHypervisor(ctx, cfg)
+			<-ctx.Done()
+		})
+		r.reconcileMembers(ctx)
 		stopWatching()
 		if stopFollowing(); ctx.Err() != nil {
 			return nil
+		}
+	}
+}
+
+// reconcileMembers starts the jobs of new members, until the settings change or ctx ends.
+func (r *Replicator) reconcileMembers(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.changed:
+			return
+		case <-r.grown:
+			r.reconcile(ctx, r.config())
 		}
 	}
 }
@@ -302,6 +328,7 @@ func (j *job) poke() {
 // ReadStatus reads the state of all datasets from their leases, without a running node. Stores that can't be read have
 // the condition Unknown and the reason.
 func ReadStatus(ctx context.Context, cfg Config) []Status {
+	cfg = cfg.expanded(cfg.storedMembers(ctx))
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	var jobs []*job
@@ -372,4 +399,8 @@ func Newest(own []Status, others ...[]Status) []Status {
 }
 
 // Dataset returns a dataset whose methods reach the directories of other nodes with the key of this node.
-func (r *Replicator) Dataset(name string) (Dataset, error) { return r.config().Find(name) }
+func (r *Replicator) Dataset(name string) (Dataset, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.configured.Find(name)
+}

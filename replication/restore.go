@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -87,6 +88,9 @@ type Restorable struct {
 // If skipDamaged is not nil, damage to the list of recovery points is passed to it instead of being an error. A running node
 // must pass nil: see recovery.Repository.ReadablePoints.
 func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
+	if d.IsPattern() {
+		return Restorable{}, fmt.Errorf("found %s, which has a pattern: expected %[1]s.MACHINE, as in 'pharos replication status'", d.Name)
+	}
 	if target, err := d.Target(from); err == nil && target.locked() { // the list would name states that can't be restored
 		if hidden := d.findHidden(ctx, from, everything); hidden != nil {
 			return Restorable{}, hidden

@@ -3,13 +3,16 @@ package machines
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/replication"
 )
 
 const smallDisk = 8 << 20
@@ -116,4 +119,59 @@ func bypassBitmap(t *testing.T, image string) {
 	must(t, err)
 	_, err = f.WriteAt([]byte("written past QEMU"), extents[0].Offset)
 	must(t, errors.Join(err, f.Close()))
+}
+
+func TestPatternFindsMachines(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	const config = `
+sites: {city: {metro: city}}
+stores: {vault: {dir: DIR/vault}}
+datasets:
+  vms: {from: {site: city, machine: ["web-*", "!web-test"MORE]}, to: vault, incremental: 24h}
+  own: {from: {site: city, machine: web-own}, to: vault, incremental: 24h}
+`
+	one, two, c := hypervisor.Start(t, "a"), hypervisor.Start(t, "b"), newCluster(t)
+	for _, name := range []string{"web-test", "web-own", "db"} {
+		one.Define(hypervisor.Spec{Name: name})
+	}
+	a, b := c.add("a", "city", one), c.add("b", "city", two)
+	c.start(config, "MORE", "")
+	a.await("replication status vms", "there is no machine web-*")
+
+	t.Log("each new machine gets a dataset, on whichever host it is")
+	image := one.Define(hypervisor.Spec{Name: "web-1"}).Image("vda")
+	two.Define(hypervisor.Spec{Name: "web-2"})
+	members := func(expected string) {
+		t.Helper()
+		testkit.Eventually(t, func() error {
+			var all []replication.Status
+			err := a.decode("replication status", &all)
+			found := words.Join(words.Each(all, func(s replication.Status) string { return s.Dataset + " " + string(s.Condition) }), ", ")
+			if err == nil && found != expected {
+				err = fmt.Errorf("found %q, expected %q", found, expected)
+			}
+			return err
+		})
+	}
+	members("vms.web-1 in sync, vms.web-2 in sync, own in sync")
+	a.expect(0, "doctor machines --verbose", "the machine web-1 is defined here")
+
+	t.Log("a machine that has vanished is not forgotten, also after a restart")
+	a.Kill()
+	b.Kill()
+	one.Virsh("undefine", "web-1", "--checkpoints-metadata")
+	c.start(config, "MORE", "")
+	a.await("replication status", "vms.web-1")
+	a.expect(1, "replication run vms.web-1", `add "!web-1" to from.machine of vms`)
+
+	t.Log("after its exclusion, it can still be restored")
+	c.configure(config, "MORE", `, "!web-1"`)
+	a.expect(0, "reload")
+	members("vms.web-2 in sync, own in sync")
+	dir := testkit.ShortDir(t)
+	hypervisor.Own(t, dir)
+	a.expect(0, "replication restore vms.web-1 --to "+dir+"/restored")
+	must(t, hypervisor.Compare(image, dir+"/restored/vda.raw"))
+	a.expect(1, "replication points vms --config "+a.Config, "expected vms.MACHINE")
 }

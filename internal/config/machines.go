@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,10 +27,18 @@ func (r *settingsReader) libvirt(dst *machine.URI) decodeFunc {
 	})
 }
 
-// machineSource returns the machine with this name. The node or the site of from must be read already.
+// machineSource returns the machine with a name, or those that match patterns. The node or the site of from must be read already.
 func (r *settingsReader) machineSource(n *yamlNode, from replication.Location) *replication.Machine {
 	m := &replication.Machine{Hypervisors: map[string]machine.URI{}}
-	r.text(&m.Name)(n)
+	distinct(r.decoder, &m.Patterns, "patterns", true, r.text)(n)
+	if m.Name = strings.Join(m.Patterns, " "); len(m.Patterns) == 1 && !strings.Contains(m.Name, "*") {
+		m.Patterns = nil
+	}
+	for _, pattern := range m.Patterns {
+		if _, err := path.Match(pattern, ""); err != nil {
+			r.errorf(n, `found %q, expected a pattern such as "web-*" or "!web-test"`, pattern)
+		}
+	}
 	found := false
 	for _, node := range r.s.Nodes {
 		if node.Libvirt != "" {
@@ -109,6 +118,9 @@ func (r *settingsReader) validateMachines(datasets *yamlNode) {
 		m := d.Machine()
 		if m == nil {
 			continue
+		}
+		for _, key := range []string{"restore", "after", "ready"} {
+			r.reject(datasets.get(d.Name), key, d.IsPattern(), "has no meaning with a pattern: give each machine that a plan starts a dataset of its own")
 		}
 		names, after[d.Name] = append(names, d.Name), m.After
 		for _, p := range d.Places() {

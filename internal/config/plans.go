@@ -111,6 +111,9 @@ func (r *settingsReader) datasetRef(dst *string) decodeFunc {
 		if r.knows(n, "dataset", name, words.Each(r.s.Replication.Datasets, func(d replication.Dataset) string { return d.Name })) {
 			*dst = name
 		}
+		if d, _ := r.s.Replication.Find(name); d.IsPattern() {
+			r.errorf(n, "found %s, which has a pattern: expected a dataset of one machine", name)
+		}
 	})
 }
 

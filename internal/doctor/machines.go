@@ -33,7 +33,16 @@ func (d *doctor) machines() {
 			findings = append(findings, notTested(model+" confines QEMU, and may keep it from the node's sockets",
 				"add the rules in docs/machines.md, and run a backup").of("libvirt"))
 		}
+		var datasets []replication.Dataset
+		names, _ := h.Names() // after an error, a pattern matches nothing, which is a finding
 		for _, ds := range d.datasets() {
+			if members := d.Settings.Replication.Members(ds, names); len(members) > 0 {
+				datasets = append(datasets, members...)
+			} else {
+				datasets = append(datasets, ds)
+			}
+		}
+		for _, ds := range datasets {
 			if ds.Machine() != nil && d.copies(ds) {
 				findings = append(findings, words.Each(d.machine(h, ds), func(f Finding) Finding { return f.of(ds.Name) })...)
 			}
