@@ -132,6 +132,7 @@ func (w *witness) browse() (rows, files []int, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	v.client.Timeout = time.Minute // for a list of a hundred
 	all, err := w.customer.list(v)
 	for order, e := range all {
 		var found []byte

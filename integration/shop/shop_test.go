@@ -44,7 +44,7 @@ func prioritize() (restore func()) {
 // shortNights are the nights of 'make test-system'.
 var shortNights = []string{
 	"both-cities-lost-postgresql", "city-a-lost-mariadb", "dwdm-cut-mariadb", "switchover-mariadb", "quiet-postgresql",
-	"city-a-lost-mediawiki",
+	"drill-wordpress",
 }
 
 // usualNight is the duration of most nights, with their setup.

@@ -56,7 +56,8 @@ func awaited(d replication.Status, o Order) bool {
 }
 
 func (v *verdict) judgeLag(w View, m lag.Member) {
-	copiedBack := func(m Mistake) bool { return Period{m.From, m.To.Add(detection)}.contains(w.At) }
+	// The inspection for a statement is up to two times applyTime later, when a mistake may have deleted rows.
+	copiedBack := func(m Mistake) bool { return Period{m.From.Add(-2 * applyTime), m.To.Add(detection)}.contains(w.At) }
 	if m.Role != database.Replica || slices.ContainsFunc(v.Mistakes, copiedBack) {
 		return
 	}
