@@ -89,7 +89,7 @@ var mayImport = map[string][]string{
 	"integration/faults":    {},
 	"integration/links":     {},
 	"integration/packages":  {},
-	"integration/systemd":   {"integration/testkit"},
+	"integration/systemd":   {"integration/lab/host", "integration/testkit"},
 	"integration/cloud":     {},
 	"integration/recovery":  {},
 	"integration/stories":   {},
@@ -149,7 +149,7 @@ var testsMayImport = map[string][]string{
 	"integration/cloud":     {"integration/lab/host"},
 	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
 
-	"integration/machines": {"machine", "machine/nbd", "replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},
+	"integration/machines": {"machine", "machine/nbd", "replication", "replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},
 
 	"integration/shop": {"plan"},
 
@@ -297,7 +297,7 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 var drillMayUse = map[string]string{
 	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData DrillMachine Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset MaxRestores Location Schedule Choice Choose TimeError Prepared",
+	"replication": "Dataset DrillMark MaxRestores Location Schedule Choice Choose TimeError Prepared",
 	"objects":     "ReadResult",
 	"transfer":    "Progress",
 	"database":    "Engine Engines Login",

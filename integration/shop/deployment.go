@@ -145,7 +145,7 @@ func (d *deployment) site(name string) (*site, error) {
 
 func (s *site) machines() []*lab.Machine {
 	if s.router == nil {
-		return slices.Compact([]*lab.Machine{s.edge, s.database}) // the same in the tutorial
+		return slices.Compact([]*lab.Machine{s.edge, s.database}) // the same in docs/by-hand.md
 	}
 	return []*lab.Machine{s.edge, s.database, s.router}
 }

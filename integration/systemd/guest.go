@@ -1,5 +1,5 @@
-// Package systemd boots a Debian with systemd in QEMU, for tests of the units and their control groups.
-// A test needs the mark tier.Needs(systemd.Peer). Without KVM, a boot takes about a minute.
+// Package systemd boots a Debian with systemd in QEMU, for tests of the units, their control groups, and the Ansible role.
+// A test needs the mark tier.Needs with Peer or HostsPeer. Without KVM, a boot takes about a minute.
 package systemd
 
 import (
@@ -23,8 +23,9 @@ const Address = "10.0.2.15"
 const (
 	kernelFolder = "/usr/local/share/pharos-guest"
 	// The options leave out work that is slow under emulation, and checks of timers that fail on a busy host.
-	kernelOptions = "console=ttyS0 quiet mitigations=off no_timer_check tsc=reliable nowatchdog cryptomgr.notests init_on_alloc=0 audit=0 " +
-		"lsm=capability initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions,init_kprobe_trace"
+	emulationOptions = "console=ttyS0 quiet mitigations=off no_timer_check tsc=reliable nowatchdog cryptomgr.notests init_on_alloc=0 " +
+		"initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions,init_kprobe_trace"
+	kernelOptions = emulationOptions + " audit=0 lsm=capability"
 )
 
 // Guest is a running machine with 1 GiB of memory and no swap. It ends with the test, and its disk keeps no change.

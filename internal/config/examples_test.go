@@ -1,9 +1,12 @@
 package config
 
 import (
+	"crypto/ed25519"
+	"encoding/base64"
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/scloudstack/pharos/zones"
@@ -22,6 +25,7 @@ func TestExamples(t *testing.T) {
 				t.Fatal(err)
 			}
 			path := filepath.Join(dir, "pharos.yaml")
+			writeKeysLikeTheRole(t, path)
 			first := load(t, path, Options{Getenv: noEnv})
 			for _, node := range first.Nodes {
 				s := load(t, path, Options{Node: string(node.Name), Getenv: noEnv})
@@ -31,6 +35,19 @@ func TestExamples(t *testing.T) {
 				checkZones(t, s)
 			}
 		})
+	}
+}
+
+// writeKeysLikeTheRole replaces the placeholders of deploy/ansible by public keys.
+func writeKeysLikeTheRole(t *testing.T, path string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	text = regexp.MustCompile(`ansible:[a-z-]+`).ReplaceAllFunc(text, func([]byte) []byte {
+		key, _, _ := ed25519.GenerateKey(nil) // it has no errors
+		return []byte("ed25519:" + base64.StdEncoding.EncodeToString(key))
+	})
+	if err := errors.Join(err, os.WriteFile(path, text, 0o600)); err != nil {
+		t.Fatal(err)
 	}
 }
 

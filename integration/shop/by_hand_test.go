@@ -15,28 +15,25 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// reader follows docs/tutorial.md, on one host in each site.
+// reader follows docs/by-hand.md, on one host in each site.
 type reader struct {
 	*faults
 	variables string // that each terminal has
 	printed   int    // bytes of the customer's output before the last event
 }
 
-// instruction matches a comment of the tutorial with its action and its hosts, and the block below it.
-var instruction = regexp.MustCompile("(?s)<!-- ([a-z ]+)(?:: ([a-z -]+))? -->\n(?:```([a-z]*)\n(.*?)```)?")
-
 // privateKey is in the first line of such a file.
 const privateKey = "PRIVATE KEY-----"
 
-// TestTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
-func TestTutorial(t *testing.T) {
+// TestSetupByHand runs the commands of docs/by-hand.md, and expects the output that the page shows.
+func TestSetupByHand(t *testing.T) {
 	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	t.Parallel()
 	r := newReader(t)
 	secretsOfDebian := r.filesWith(r.sites[0], privateKey)
-	page := r.document("docs/tutorial.md")
+	page := r.document("docs/by-hand.md")
 	blocks := 0
-	for _, m := range instruction.FindAllStringSubmatch(page, -1) {
+	for _, m := range testkit.Instruction.FindAllStringSubmatch(page, -1) {
 		began := time.Now()
 		r.must(r.follow(m[1], strings.Fields(m[2]), m[3], m[4]))
 		t.Logf("%s %s: %s", m[1], m[2], time.Since(began).Round(100*time.Millisecond))
@@ -139,7 +136,7 @@ func (r *reader) follow(action string, hosts []string, language, block string) e
 	case "customer on":
 		return r.paste(sites[0], "sh", fmt.Sprintf("setsid bash -c '%s' </dev/null &>/dev/null & echo $! >/run/customer", block))
 	case "the customer prints":
-		return testkit.Poll{}.Until(func() error { return shows(r.customerOutput()[r.printed:], block) })
+		return testkit.Poll{}.Until(func() error { return testkit.Shows(r.customerOutput()[r.printed:], block) })
 	case "the customer stops":
 		return r.paste(r.sites[2], "sh", "kill -- -$(cat /run/customer)")
 	case "power off":
@@ -168,30 +165,11 @@ func (r *reader) paste(s *site, language, block string) error {
 			err = fmt.Errorf("found a warning in:\n%s", out)
 		}
 		if err == nil {
-			err = shows(out, strings.ReplaceAll(expected, "? yes", "?"))
+			err = testkit.Shows(out, strings.ReplaceAll(expected, "? yes", "?"))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", command, err)
 		}
-	}
-	return nil
-}
-
-// varying matches the parts of an output that differ between two runs: times, durations, and numbers
-// with several digits.
-var varying = regexp.MustCompile(`\d\d:\d\d:\d\d|\b(\d+m)?[\d.]+ ?(ms|µs|s)\b|\d[\d,]*\d`)
-
-// shows returns nil if an output has all expected lines in their order. "..." stands for any text.
-func shows(output, expected string) error {
-	normalize := func(s string) string { return strings.Join(strings.Fields(varying.ReplaceAllString(s, "N")), " ") }
-	rest := " " + normalize(output)
-	for line := range strings.Lines(strings.ReplaceAll(expected, "...", "\n")) {
-		want := normalize(line)
-		_, after, found := strings.Cut(rest, want)
-		if !found {
-			return fmt.Errorf("found no %q in:\n%s", strings.TrimSpace(line), output)
-		}
-		rest = after
 	}
 	return nil
 }
@@ -202,7 +180,7 @@ func (r *reader) customerOutput() string {
 }
 
 // checkOrders looks for the row and the file of each acknowledged order at city-a. It does not rely on
-// the count of the tutorial.
+// the count of the page.
 func (r *reader) checkOrders(t *testing.T) {
 	rows, err := run(r.sites[0].edge, `sudo -iu postgres psql -At shop -c 'SELECT id FROM orders'`)
 	files, failed := r.app.readFiles(r.sites[0].edge.Path("/srv/shop/uploads"))

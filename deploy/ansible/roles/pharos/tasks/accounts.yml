@@ -1,0 +1,20 @@
+- name: Run pharos databases setup
+  ansible.builtin.shell: |
+    set -e
+    pharos databases setup {{ pharos_database.key }} --yes --to /root/pharos-{{ pharos_database.key }} >&2
+    find /root/pharos-{{ pharos_database.key }} -type f -printf '%P\n'
+  register: pharos_setup
+  changed_when: true
+
+# The file with all accounts is the last: with it, the next run skips this step.
+- name: Keep the credentials on the controller
+  ansible.builtin.fetch:
+    src: /root/pharos-{{ pharos_database.key }}/{{ item }}
+    dest: "{{ pharos_credentials }}/{{ item }}"
+    flat: true
+  loop: "{{ pharos_setup.stdout_lines | reject('eq', pharos_database.key ~ '.credentials') + [pharos_database.key ~ '.credentials'] }}"
+
+- name: Remove them from the host
+  ansible.builtin.file:
+    path: /root/pharos-{{ pharos_database.key }}
+    state: absent

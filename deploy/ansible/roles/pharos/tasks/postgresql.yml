@@ -1,0 +1,57 @@
+- name: Install PostgreSQL
+  ansible.builtin.import_tasks: server.yml
+
+- name: Find its version
+  ansible.builtin.command: ls /etc/postgresql
+  register: pharos_version
+  changed_when: false
+  failed_when: pharos_version.stdout_lines | length != 1
+
+# The file is written once, so that no later run restarts a server under Pharos.
+- name: Configure PostgreSQL
+  ansible.builtin.copy:
+    content: |
+      listen_addresses = 'localhost,{{ pharos_address }}'
+      cluster_name = '{{ (pharos_database.value.members | selectattr('address', 'eq', pharos_address) | first).site }}'
+      wal_log_hints = on             # for pg_rewind
+      wal_keep_size = 1GB
+      max_slot_wal_keep_size = 20GB  # a backup must not fill the disk
+    dest: /etc/postgresql/{{ pharos_version.stdout }}/main/conf.d/pharos.conf
+    force: false
+    mode: "0644"
+  register: pharos_server_settings
+
+- name: Let the hosts of the play connect
+  ansible.builtin.blockinfile:
+    path: /etc/postgresql/{{ pharos_version.stdout }}/main/pg_hba.conf
+    marker: "# {mark} Pharos"
+    block: |
+      {% for address in pharos_host_at | sort %}
+      host all,replication all {{ address }}/{{ 128 if ':' in address else 32 }} scram-sha-256
+      {% endfor %}
+  register: pharos_access
+
+- name: Start PostgreSQL
+  ansible.builtin.systemd:
+    name: postgresql@{{ pharos_version.stdout }}-main
+    state: "{{ 'restarted' if pharos_server_settings.changed else 'reloaded' if pharos_access.changed else 'started' }}"
+
+- name: Start it with the host
+  ansible.builtin.systemd:
+    name: postgresql
+    enabled: true
+
+# A fence closes all databases of applications.
+- name: Ask PostgreSQL for its state
+  ansible.builtin.command:
+    cmd: runuser -u postgres -- psql -XAt -v ON_ERROR_STOP=1
+    chdir: /
+    stdin: |
+      SELECT CASE
+        WHEN pg_is_in_recovery() THEN 'replica'
+        WHEN count(*) > 0 AND NOT bool_or(datallowconn) THEN 'fenced'
+        WHEN count(*) > 0 OR EXISTS (SELECT FROM pg_class WHERE oid >= 16384) OR EXISTS (SELECT FROM pg_roles WHERE oid >= 16384) THEN 'primary'
+        ELSE 'empty' END
+      FROM pg_database WHERE oid >= 16384
+  register: pharos_state
+  changed_when: false

@@ -1,0 +1,33 @@
+- name: Install the server
+  ansible.builtin.apt:
+    name: "{{ pharos_product.server + ['openssh-server'] }}"
+
+- name: Link the scripts for rebuilds
+  ansible.builtin.file:
+    src: /usr/share/pharos/deploy/databases/{{ item }}
+    dest: /usr/local/bin/{{ item }}
+    state: link
+  loop: [rebuild-only, "rebuild-{{ pharos_database.value.engine }}"]
+
+- name: Create the folder for authorized_keys
+  ansible.builtin.file:
+    path: ~{{ pharos_product.user }}/.ssh
+    state: directory
+    owner: "{{ pharos_product.user }}"
+    mode: "0700"
+
+- name: Allow rebuilds, and nothing else
+  vars:
+    pharos_sources: "{{ pharos_addresses | map('regex_replace', '$', ':' ~ pharos_product.port) | join(' ') }}"
+    pharos_show_key: cd {{ pharos_secrets | quote }} && ssh-keygen -y -f
+  ansible.builtin.blockinfile:
+    path: ~{{ pharos_product.user }}/.ssh/authorized_keys
+    marker: "# {mark} Pharos"
+    block: |
+      restrict,command="rebuild-only rebuild-{{ pharos_database.value.engine }} {{ pharos_sources }}" {{ lookup('pipe', pharos_show_key ~ ' rebuild.key') }}
+      {% if pharos_database.value.engine == 'mariadb' %}
+      restrict,command="rebuild-only --source" {{ lookup('pipe', pharos_show_key ~ ' copy.key') }}
+      {% endif %}
+    create: true
+    owner: "{{ pharos_product.user }}"
+    mode: "0600"

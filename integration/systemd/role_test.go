@@ -1,0 +1,178 @@
+package systemd
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+// workstation has a copy of the role, of examples/wiki and of the package, and three empty hosts.
+type workstation struct {
+	t     *testing.T
+	dir   string
+	hosts map[string]*Host
+}
+
+func newWorkstation(t *testing.T) *workstation {
+	network, hosts := NewNetwork(t, map[string]string{"city-a": "10.1.0.5", "city-b": "10.2.0.5", "remote": "10.9.0.5"})
+	w := &workstation{t, network.Dir, hosts}
+	w.run(`(cd ` + testkit.Path(t, ".") + `; tar -c --exclude secrets deploy/ansible examples/wiki dist/pharos_*_amd64.deb) | tar -x
+		echo 'packages: # the runner has built them' >Makefile`)
+	PowerOn(slices.Collect(maps.Values(hosts))...)
+	t.Cleanup(func() {
+		for name, h := range hosts {
+			if t.Failed() {
+				state, _ := h.Try("journalctl -n 40 -o cat -u 'pharos*'; pharos status")
+				t.Logf("%s:\n%s", name, state)
+			}
+		}
+	})
+	return w
+}
+
+// try runs a script on the workstation.
+func (w *workstation) try(script string) (string, error) {
+	cmd := exec.Command("bash", "-ec", script)
+	cmd.Dir, cmd.Env = w.dir, append(os.Environ(), "ANSIBLE_SSH_COMMON_ARGS=-F "+w.dir+"/ssh_config", "ANSIBLE_TIMEOUT=60", "ANSIBLE_LOG_PATH="+w.t.ArtifactDir()+"/ansible.log")
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (w *workstation) run(script string) string {
+	w.t.Helper()
+	out, err := w.try(script)
+	if err != nil {
+		w.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+const playbook = "cd examples/wiki; ansible-playbook site.yml"
+
+// on runs a script on a host.
+func (w *workstation) on(host, script string) string {
+	w.t.Helper()
+	out, err := w.hosts[host].Try(script)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return out
+}
+
+// paste runs the commands of a console block, and compares their outputs.
+func (w *workstation) paste(host, block string) error {
+	for _, part := range strings.Split("\n"+block, "\n$ ")[1:] {
+		command, expected, _ := strings.Cut(part, "\n")
+		out, err := w.hosts[host].Try(command)
+		if err == nil {
+			err = testkit.Shows(out, expected)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", command, err)
+		}
+	}
+	return nil
+}
+
+func (w *workstation) await(host, block string) {
+	w.t.Helper()
+	if err := (testkit.Poll{For: Patience / 3, Every: 5 * time.Second}).Until(func() error { return w.paste(host, block) }); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// TestTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
+func TestTutorial(t *testing.T) {
+	tier.Soak(t, 25*time.Minute, tier.Needs(HostsPeer), tier.Alone)
+	w := newWorkstation(t)
+	w.on("city-a", "aa-enabled; systemctl start polkit")
+	page, err := os.ReadFile(testkit.Path(t, "docs/tutorial.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range testkit.Instruction.FindAllStringSubmatch(string(page), -1) {
+		began := time.Now()
+		switch action, host, block := m[1], m[2], m[4]; {
+		case host == "workstation":
+			if out := w.run(block); strings.Contains(out, "the test hangs") {
+				t.Errorf("doctor has found a hang:\n%s", out)
+			}
+		case action == "on":
+			if err := w.paste(host, block); err != nil {
+				t.Fatal(err)
+			}
+		case action == "repeat on":
+			w.await(host, block)
+		case action == "power off":
+			w.hosts[host].PowerOff()
+		case action == "power on":
+			PowerOn(w.hosts[host])
+		default:
+			t.Fatalf("found the unknown instruction %q", action)
+		}
+		t.Logf("%s %s: %s", m[1], m[2], time.Since(began).Round(time.Second))
+	}
+}
+
+// onlyPostgreSQL turns the example into a database without an application.
+const onlyPostgreSQL = `cd examples/wiki
+echo '[{name: Pharos, hosts: all, roles: [pharos]}]' >site.yml
+sed -i -e 's/mariadb/postgresql/; /^  backup:/d; /^  wiki:/,/needs:/d; /^stores:/,$d' pharos/pharos.yaml`
+
+var changedTasks = regexp.MustCompile(`changed=[1-9]`)
+
+// TestRoleOverTime repeats the role, gives it an invalid configuration, upgrades, and replaces a dead primary.
+func TestRoleOverTime(t *testing.T) {
+	for _, engine := range []struct{ name, adapt, client string }{
+		{"mariadb", "true", "mariadb -N wiki -e"},
+		{"postgresql", onlyPostgreSQL, "cd /; runuser -u postgres -- psql -Atc"},
+	} {
+		t.Run(engine.name, func(t *testing.T) {
+			tier.Soak(t, 35*time.Minute, tier.Needs(HostsPeer), tier.Alone)
+			w := newWorkstation(t)
+			w.run(engine.adapt)
+			w.run(playbook)
+			w.on("city-a", engine.client+" 'CREATE TABLE kept (n INT PRIMARY KEY); INSERT INTO kept VALUES (7)'")
+			if out := w.run(playbook); changedTasks.MatchString(out) {
+				t.Errorf("the second run has changed something:\n%s", out)
+			}
+
+			out, err := w.try("cd examples/wiki; cp -r pharos wrong; echo 'colour: red' >>wrong/pharos.yaml; ansible-playbook site.yml -e pharos_config=$PWD/wrong")
+			if w.on("city-b", "pharos check --node city-b"); err == nil || !strings.Contains(out, "colour") {
+				t.Errorf("found %v, expected the unknown key in:\n%s", err, out)
+			}
+
+			w.run(`dpkg-deb -R dist/*.deb next; sed -i '/^Version/s/$/+1/' next/DEBIAN/control; dpkg-deb -Znone -b next dist/*.deb`)
+			w.run(playbook)
+			for host := range w.hosts {
+				w.on(host, "test /proc/$(systemctl show --value -p MainPID pharos)/exe -ef /usr/bin/pharos; dpkg-query -W pharos | grep +1$")
+			}
+			w.await("remote", "$ pharos databases\nwikidb: primary at city-a.\nAutomatic failover to city-b is possible now.")
+
+			dead := w.hosts["city-a"]
+			dead.PowerOff()
+			w.await("remote", "$ pharos databases\nwikidb: primary at city-b")
+			dead.Erase()
+			PowerOn(dead)
+			w.run(playbook)
+			w.await("city-a", "$ pharos databases\nAutomatic failover to city-a is possible now.\n$ "+engine.client+" 'SELECT n FROM kept'\n7")
+		})
+	}
+}
+
+func TestAnsibleLint(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	w := &workstation{t: t, dir: t.TempDir()}
+	w.run(`(cd ` + testkit.Path(t, ".") + `; tar -c --exclude secrets deploy/ansible examples/wiki) | tar -x
+		ANSIBLE_ROLES_PATH=$PWD/deploy/ansible/roles ansible-lint --offline --strict --nocolor examples/wiki/site.yml deploy/ansible/roles/pharos`)
+}
