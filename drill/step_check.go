@@ -135,7 +135,7 @@ func (x *execution) sandboxConfig() sandbox.Config {
 		maps.Copy(c.Links, p.Folders)
 		maps.Copy(c.Hosts, p.Names)
 		for _, address := range p.Names {
-			if address.Is4() && !p.OnBridge(address) { // the host may have no IPv6
+			if address.Is4() && !x.plan.OnBridge(address) { // the host may have no IPv6
 				c.Addresses = append(c.Addresses, address)
 			}
 		}

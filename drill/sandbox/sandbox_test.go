@@ -81,7 +81,7 @@ func visibleDir(t *testing.T) string {
 	cache, err := os.UserCacheDir()
 	must(t, errors.Join(err, os.MkdirAll(cache, 0o700)))
 	if os.Getuid() == 0 {
-		cache = "/var/cache" // other users can reach it
+		cache = "/var/lib" // other users can reach it
 	}
 	dir, err := os.MkdirTemp(cache, "pharos-test-")
 	must(t, err)

@@ -50,11 +50,13 @@ nodes:
 
 // startShop first tries to reach production.
 const startShop = `#!/bin/bash
-for path in DIR/{vault,far,uploads,remote,recovery.key,gossip.keys,pharos.yaml,remote/pharos.sock}; do
+for path in DIR/{vault,far/.pharos,uploads,remote,recovery.key,gossip.keys,pharos.yaml,remote/pharos.sock}; do
 	test -e $path && echo "found $path" && exit 1
 done
 (: >/dev/tcp/127.0.84.2/WEB || : >DIR/escaped || : >DIR/shop.zone) 2>/dev/null && echo escaped && exit 1
 grep -q harbor "$1/photos/harbor" || exit 1
+[[ DIR/far/photos -ef $1/photos && DIR/place -ef $1/uploads ]] || { echo the usual paths lead elsewhere; exit 1; }
+grep -qx '127.0.84.2 www.shop.example' /etc/hosts && : >/var/log/shop || { echo no name or no log; exit 1; }
 /.pharos/pharos demo shop 127.0.84.2:WEB &
 `
 
@@ -95,7 +97,7 @@ func asEachUser(t *testing.T, test func(t *testing.T, user string)) {
 
 // newDrilled starts the nodes as a user. words replace those in capitals in the configuration.
 func newDrilled(t *testing.T, user string, words ...string) *drilled {
-	dir, err := os.MkdirTemp("/var/cache", "pharos-") // a sandbox would hide /tmp anyway
+	dir, err := os.MkdirTemp("/var/lib", "pharos-") // a sandbox would hide /tmp anyway
 	d := &drilled{t: t, dir: dir}
 	d.must(err)
 	t.Cleanup(func() { _ = os.RemoveAll(d.dir) })

@@ -31,7 +31,7 @@ func (r *settingsReader) libvirt(dst *machine.URI) decodeFunc {
 func (r *settingsReader) machineSource(n *yamlNode, from replication.Location) *replication.Machine {
 	m := &replication.Machine{Hypervisors: map[string]machine.URI{}}
 	distinct(r.decoder, &m.Patterns, "patterns", true, r.text)(n)
-	if m.Name = strings.Join(m.Patterns, " "); len(m.Patterns) == 1 && !strings.Contains(m.Name, "*") {
+	if m.Name = strings.Join(m.Patterns, " "); len(m.Patterns) == 1 && !strings.ContainsAny(m.Name, "*?") {
 		m.Patterns = nil
 	}
 	for _, pattern := range m.Patterns {

@@ -1,6 +1,9 @@
 - name: Run pharos databases setup
   ansible.builtin.shell: |
     set -e
+    if [ -e /etc/pharos/{{ pharos_database.key }}.credentials ]; then
+      echo "This host has credentials, but {{ pharos_credentials }} lacks them: put the folder of the first run there" >&2; exit 1
+    fi
     pharos databases setup {{ pharos_database.key }} --yes --to /root/pharos-{{ pharos_database.key }} >&2
     find /root/pharos-{{ pharos_database.key }} -type f -printf '%P\n'
   register: pharos_setup

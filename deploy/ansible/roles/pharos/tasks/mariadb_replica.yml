@@ -5,8 +5,8 @@
       account=$(cat)
       mariadb -e 'SET GLOBAL read_only = 1'
       empty=$(rebuild-mariadb {{ pharos_source }}:3306 | sed -n 's/.*; the former data is in //p')
-      rm -r "$empty"
       mariadb <<<"$account CHANGE MASTER TO MASTER_HOST = '{{ pharos_source }}', MASTER_USE_GTID = slave_pos; START SLAVE"
+      mv -T "$empty" "${empty/.lost-/.empty-}" # Pharos would report it as lost transactions
     stdin: "{{ lookup('file', pharos_credentials ~ '/' ~ pharos_database.key ~ '-replica.sql') }}"
     executable: /bin/bash
   when: pharos_is_new

@@ -12,11 +12,12 @@
   ansible.builtin.shell:
     cmd: |
       set -e
+      if [ -L main ] || mountpoint -q main; then echo "$PWD/main: found a link or a mount point, expected a directory" >&2; exit 1; fi
       rm -rf main.copy
       runuser -u postgres -- pg_basebackup -d 'host={{ pharos_source }} user=replicator' -D main.copy -R -c fast
       systemctl stop postgresql@{{ pharos_version.stdout }}-main
-      rm -r main
-      mv main.copy main
+      mv -T main main.empty-$(date +%s)
+      mv -T main.copy main
       systemctl start postgresql@{{ pharos_version.stdout }}-main
     chdir: /var/lib/postgresql/{{ pharos_version.stdout }}
   when: pharos_is_new

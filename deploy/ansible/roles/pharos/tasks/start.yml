@@ -9,6 +9,7 @@
 - name: Create the missing directories
   ansible.builtin.command:
     cmd: install -d -o pharos -g pharos -m 700 {{ item | quote }}
+    chdir: /etc/pharos
     creates: "{{ item }}"
   loop: "{{ pharos_directories }}"
 
@@ -31,10 +32,9 @@
 
 - name: Restart them, on one host at a time
   ansible.builtin.include_tasks: restart.yml
-  loop: "{{ ansible_play_hosts | reverse }}" # inventories usually end with the standby
+  loop: "{{ ansible_play_hosts | reverse | list }}" # inventories usually end with the standby
   loop_control:
     loop_var: pharos_turn
-  when: inventory_hostname == pharos_turn and pharos_outdated
 
 - name: Wait for the cluster
   ansible.builtin.import_tasks: await.yml
