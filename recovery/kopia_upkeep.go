@@ -57,7 +57,7 @@ func resumeMaintenance(ctx context.Context, w repo.DirectRepositoryWriter, p *ma
 	return maintenance.SetSchedule(ctx, w, &maintenance.Schedule{}) // the times of its former runs are wrong too
 }
 
-// sweep keeps the errors of a store from kopia while that deletes unused packs. After a failed listing, kopia would leave its
+// sweep keeps the errors of a store from kopia while that deletes unused packs. After a failed listing or read, kopia would leave its
 // goroutines behind, and with them the index in memory. After 16 failed deletes, it would wait forever.
 type sweep struct{ first atomic.Pointer[error] }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"os"
 	"path/filepath"
@@ -29,6 +30,13 @@ func (s refusingStore) List(ctx context.Context, prefix, after string) iter.Seq2
 	return s.Store.List(ctx, prefix, after)
 }
 
+func (s refusingStore) Open(ctx context.Context, key string, r store.Range) (io.ReadCloser, store.Object, error) {
+	if s.request == "open" && strings.HasPrefix(key, s.prefix) {
+		return nil, store.Object{}, store.ErrCredentials
+	}
+	return s.Store.Open(ctx, key, r)
+}
+
 func (s refusingStore) Delete(ctx context.Context, key, etag string) error {
 	if s.request == "delete" && strings.HasPrefix(key, s.prefix) {
 		return store.ErrCredentials
@@ -43,13 +51,16 @@ func TestStoreFailsWhilePacksAreDeleted(t *testing.T) {
 	}
 	defer func(former maintenance.SafetyParameters) { safety = former }(safety)
 	safety = maintenance.SafetyNone
-	for _, fault := range []refusingStore{{nil, "list", "vms/p"}, {nil, "list", "vms/s"}, {nil, "delete", "vms/p"}} {
+	for _, fault := range []refusingStore{{nil, "list", "vms/p"}, {nil, "list", "vms/s"}, {nil, "delete", "vms/p"}, {nil, "open", "vms/s"}} {
 		b := newBench(t)
 		b.put("a", random(1, 1000))
 		b.backup(b.open(), false)
 		const unused = 200 // more than kopia's queue holds
 		for i := range unused {
 			check(t, os.WriteFile(filepath.Join(b.target, "vms", fmt.Sprintf("p%032x", i)), []byte("unused"), 0o600))
+		}
+		if fault.request == "open" { // the marker that a failed run leaves
+			check(t, os.WriteFile(filepath.Join(b.target, "vms", fmt.Sprintf("s%032x-s%016x1", 1, 1)), []byte("session"), 0o600))
 		}
 		fault.Store = b.options.Store
 		b.options.Store = fault
