@@ -178,6 +178,7 @@ func TestOrders(t *testing.T) {
 		t.Error("a new order above another one has taken its focus")
 	}
 	d.pharos("override", "clear", "--service", "shop")
+	b.shows("#orders li:first-child", "INC-1: power") // the click must not hit a page that is being replaced
 	b.do(chromedp.Click(chromedp.CSS(`#sites a[href*="city-b"]`)))
 	b.shows("#dialog [role=alert]", "last healthy endpoint")
 	if eval[bool](b, "document.querySelector('#dialog button.main') !== null") {
