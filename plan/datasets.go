@@ -204,6 +204,7 @@ func (r *datasets) noteMissingFiles(context.Context) Condition {
 	for _, d := range r.plan.Datasets {
 		if at := r.copyAt(d, r.run.To); at.Service != "" {
 			c.remarks = append(c.remarks, at.FilesBehindRows(timeOfDay))
+			c.remarks = append(c.remarks, at.AwaitedFiles(timeOfDay)...)
 		}
 	}
 	return c

@@ -100,3 +100,33 @@ func TestFolderThatTheApplicationCannotUse(t *testing.T) {
 		}
 	})
 }
+
+// TestFilesInSpiteOfTheFence ends a switchover only if the last files will follow the service.
+func TestFilesInSpiteOfTheFence(t *testing.T) {
+	for service, want := range map[string]State{"shop": Done, "": RolledBack} {
+		var run Run
+		prepare := func(w *world) { w.files.busy, w.plan.Datasets[0].Service = true, service }
+		simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+			run = w.execute(ctx, Request{Kind: Switchover})
+		})
+		if run.State != want {
+			t.Errorf("with the service %q: found %s at %s, expected %s", service, run.State, run.Step, want)
+		}
+	}
+}
+
+// TestFailoverSoonAfterAMove names the files of both former sources that the target lacks.
+func TestFailoverSoonAfterAMove(t *testing.T) {
+	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: Failover}, From: w.plan.From, To: "remote"})
+		defer x.close()
+		s := replication.Status{Dataset: "photos", Service: "shop", SourceSite: "city-a", Target: "remote"}
+		s.CompleteTo, s.Direction.Since = time.Now(), time.Now()
+		s.Awaited = []replication.Awaited{{Site: "city-b", After: time.Now().Add(-time.Minute)}}
+		x.cluster.Copies = func() []replication.Status { return []replication.Status{s} }
+		found := strings.Join((&datasets{execution: x}).noteMissingFiles(ctx).remarks, "; ")
+		if !strings.Contains(found, "written at city-a after") || !strings.Contains(found, "written at city-b after") {
+			t.Errorf("found %q", found)
+		}
+	})
+}

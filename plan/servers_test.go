@@ -87,6 +87,7 @@ type files struct {
 	backlog  time.Duration // that the first copy needs
 	each     time.Duration // that each copy needs, if that exceeds a tick
 	advances bool          // the copy reports its progress
+	busy     bool          // each copy finds changes
 }
 
 func storeAt(id policy.SiteID) replication.Location {
@@ -161,6 +162,9 @@ func (p *process) RunResult(_ context.Context, dataset, _ string, number uint64)
 		}
 		f := p.w.files
 		r = replication.RunResult{Complete: time.Since(f.ordered[number-1]) >= max(tick, f.each) && time.Since(f.ordered[0]) >= f.backlog, Copied: int64(number % 2)}
+		if f.busy {
+			r.Copied = 1
+		}
 		return nil
 	})
 	return r, err
