@@ -32,10 +32,17 @@ func (p postgres) testReview() {
 	p.sql("city-a", "\\c shop shop\nCREATE UNLOGGED TABLE \"Carts\" (id int PRIMARY KEY)")
 	control := p.control("city-a")
 	var found database.Review
-	err := p.network.hosts["edge"].Do(func() (err error) { // it opens further connections
+	review := func() (err error) { // it opens further connections
 		found, err = control.Review(p.t.Context())
 		return err
-	})
+	}
+	p.sql("city-a", "CREATE DATABASE other; UPDATE pg_database SET datcollate = 'tlh_AQ.UTF-8' WHERE datname = 'other';")
+	err := p.network.hosts["edge"].Do(review)
+	if want := "its host lacks the locale of database other"; err != nil || !slices.EqualFunc(texts(found.Obstacles), []string{want}, strings.HasPrefix) {
+		p.t.Errorf("found %q, %v, expected %q", found, err, want)
+	}
+	p.sql("city-a", "DROP DATABASE other;")
+	err = p.network.hosts["edge"].Do(review)
 	if want := `unlogged tables of database shop will be empty at the new primary (1 in all: public."Carts")`; err != nil || !slices.EqualFunc(found.LeftBehind, []string{want}, strings.HasPrefix) {
 		p.t.Errorf("found %q, %v, expected %q", found, err, want)
 	}
