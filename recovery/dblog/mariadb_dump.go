@@ -116,6 +116,9 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 	})
 }
 
+// crashedNumbers are HA_ERR_CRASHED_ON_REPAIR and HA_ERR_CRASHED_ON_USAGE, and their counterparts with ER_.
+var crashedNumbers = []uint16{144, 145, 1195, 1194}
+
 // crashedError is that of a table without transactions that a loss of power has damaged.
 type crashedError struct {
 	error
@@ -316,9 +319,8 @@ func (d *dump) writeTables(ctx context.Context, w io.Writer, locked bool) error 
 		if t.locked != locked {
 			continue
 		}
-		const crashedOnUsage = 1194
 		err := t.write(ctx, d.snapshot, w)
-		if server, is := errors.AsType[*mysql.MySQLError](err); is && server.Number == crashedOnUsage {
+		if server, is := errors.AsType[*mysql.MySQLError](err); is && slices.Contains(crashedNumbers, server.Number) {
 			err = crashedError{err, t.name}
 		}
 		if err != nil {
