@@ -45,7 +45,7 @@ func (d Dataset) series(target Location) string { return d.Name + "." + target.N
 func (c Config) HasSeries(series string) bool {
 	d, err := c.Find(series[:max(0, strings.LastIndexByte(series, '.'))])
 	for _, pattern := range c.Datasets {
-		if machine, isMember := pattern.machineOf(d.Name); isMember && len(c.Members(pattern, []string{machine})) == 0 {
+		if machine, isMember := pattern.machineOf(d.Name); isMember && len(c.members(pattern, []string{machine})) == 0 {
 			return false // Find also knows former members
 		}
 	}

@@ -51,8 +51,8 @@ func (d Dataset) machineOf(member string) (machine string, found bool) {
 	return machine, found && err == nil && d.IsPattern() && url.PathEscape(machine) == escaped && strings.Trim(machine, ".") != ""
 }
 
-// Members returns the datasets of those machines that match the patterns of d, and have no dataset of their own at its site.
-func (c Config) Members(d Dataset, machines []string) (members []Dataset) {
+// members returns the datasets of those machines that match the patterns of d, and have no dataset of their own at its site.
+func (c Config) members(d Dataset, machines []string) (members []Dataset) {
 	if !d.IsPattern() {
 		return nil
 	}
@@ -73,15 +73,20 @@ func (c Config) Members(d Dataset, machines []string) (members []Dataset) {
 // memberships has the names of machines by the name of a dataset with patterns.
 type memberships map[string][]string
 
-// expanded replaces each dataset with patterns by its members. One without members stays, and reports that nothing matches.
+// Expand returns the datasets of the machines that match the patterns of d. Without any, it returns d itself: one with
+// patterns then reports that nothing matches.
+func (c Config) Expand(d Dataset, machines []string) []Dataset {
+	if members := c.members(d, machines); len(members) > 0 {
+		return members
+	}
+	return []Dataset{d}
+}
+
+// expanded replaces each dataset with patterns by its members.
 func (c Config) expanded(known memberships) Config {
 	var all []Dataset
 	for _, d := range c.Datasets {
-		if members := c.Members(d, known[d.Name]); len(members) > 0 {
-			all = append(all, members...)
-		} else {
-			all = append(all, d)
-		}
+		all = append(all, c.Expand(d, known[d.Name])...)
 	}
 	c.Datasets = all
 	return c
@@ -111,7 +116,7 @@ func (c Config) storedMembers(ctx context.Context) memberships {
 
 // add adds those machines that are members, and reports whether any was new.
 func (m memberships) add(c Config, d Dataset, machines ...string) (grown bool) {
-	for _, member := range c.Members(d, machines) {
+	for _, member := range c.members(d, machines) {
 		if i, known := slices.BinarySearch(m[d.Name], member.Machine().Name); !known {
 			m[d.Name], grown = slices.Insert(m[d.Name], i, member.Machine().Name), true
 		}

@@ -36,11 +36,7 @@ func (d *doctor) machines() {
 		var datasets []replication.Dataset
 		names, _ := h.Names() // after an error, a pattern matches nothing, which is a finding
 		for _, ds := range d.datasets() {
-			if members := d.Settings.Replication.Members(ds, names); len(members) > 0 {
-				datasets = append(datasets, members...)
-			} else {
-				datasets = append(datasets, ds)
-			}
+			datasets = append(datasets, d.Settings.Replication.Expand(ds, names)...)
 		}
 		for _, ds := range datasets {
 			if ds.Machine() != nil && d.copies(ds) {
