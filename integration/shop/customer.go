@@ -61,7 +61,9 @@ func (v visit) call(r request, result any) error {
 	if err != nil {
 		return err
 	}
-	out.Header.Set("Content-Type", r.contentType)
+	if r.contentType != "" {
+		out.Header.Set("Content-Type", r.contentType)
+	}
 	if strings.Contains(r.path, ".json") { // Redmine
 		out.SetBasicAuth(administrator, password)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -119,7 +120,7 @@ func (w *witness) keepOrdering(ctx context.Context) {
 			if err := w.order(&o); err != nil {
 				o.Error = err.Error()
 			}
-			o.Ended = time.Now()
+			o.Ended = cmp.Or(o.Ended, time.Now())
 			w.with(func(r *judge.Record) {
 				i, _ := slices.BinarySearchFunc(r.Orders, o.ID, func(o judge.Order, id int) int { return o.ID - id })
 				r.Orders = slices.Insert(r.Orders, i, o)
@@ -159,6 +160,7 @@ func (w *witness) order(o *judge.Order) error {
 	if err := w.customer.order(v, o.ID); err != nil {
 		return err
 	}
+	o.Ended = time.Now() // the customer does not wait for the search
 	o.File = w.sites[slices.IndexFunc(w.sites, func(s *site) bool { return s.address == v.address })].name
 	for _, s := range w.sites {
 		if i, orders, _ := w.readRows(s); i.Writable && slices.Contains(orders, o.ID) {

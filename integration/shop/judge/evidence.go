@@ -38,7 +38,7 @@ func (v *verdict) judgeEvidence() {
 		if s, found := completed(r, plan.StepPromote); found {
 			v.judgeWritable(r, s, string(r.To), true)
 		}
-		if s, found := completed(r, plan.StepRedirect); found {
+		if s, found := completed(r, plan.StepRedirect); found && r.Database == "" { // views lack the answers for the database
 			v.judgeAnswers(r, s)
 		}
 		if s, found := completed(r, plan.StepProtect); found {
@@ -145,6 +145,10 @@ func (v *verdict) judgeOutage(r plan.Run) {
 	}
 	if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.overlaps(longest) }) {
 		return
+	}
+	// Orders can be seconds apart, so the last success may be well before the outage.
+	if i := slices.IndexFunc(v.Orders, func(o Order) bool { return o.Error != "" && longest.contains(o.Began) }); i >= 0 {
+		longest.From = v.Orders[i].Began
 	}
 	v.applied[EvidenceOutage]++
 	if longest.length() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
