@@ -50,9 +50,15 @@
   when: pharos_own_files | select('file') | length > 0
   no_log: true
 
+- name: Check that replicas have an account
+  ansible.builtin.assert:
+    that: pharos_servers | length == 1 or (pharos_credentials ~ '/' ~ pharos_database.key ~ pharos_product.replica_file) is file
+    fail_msg: "{{ pharos_credentials }}: found no account for replication. It is only made for a database with failover, or in a plan"
+    quiet: true
+
 - name: Make the replicas
   ansible.builtin.include_tasks: "{{ pharos_database.value.engine }}_replica.yml"
   vars:
     pharos_source: "{{ hostvars[pharos_primary].pharos_own_address }}"
     pharos_is_new: "{{ inventory_hostname != pharos_primary and pharos_state.stdout == 'empty' }}"
-  when: inventory_hostname in pharos_servers
+  when: inventory_hostname in pharos_servers and pharos_servers | length > 1

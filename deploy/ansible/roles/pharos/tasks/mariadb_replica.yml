@@ -5,9 +5,10 @@
       account=$(cat)
       mariadb -e 'SET GLOBAL read_only = 1'
       empty=$(rebuild-mariadb {{ pharos_source }}:3306 | sed -n 's/.*; the former data is in //p')
-      mariadb <<<"$account CHANGE MASTER TO MASTER_HOST = '{{ pharos_source }}', MASTER_USE_GTID = slave_pos; START SLAVE"
       mv -T "$empty" "${empty/.lost-/.empty-}" # Pharos would report it as lost transactions
-    stdin: "{{ lookup('file', pharos_credentials ~ '/' ~ pharos_database.key ~ '-replica.sql') }}"
+      # Running nodes may have started the replication already.
+      mariadb <<<"STOP SLAVE; $account CHANGE MASTER TO MASTER_HOST = '{{ pharos_source }}', MASTER_USE_GTID = slave_pos; START SLAVE"
+    stdin: "{{ lookup('file', pharos_credentials ~ '/' ~ pharos_database.key ~ pharos_product.replica_file) }}"
     executable: /bin/bash
   when: pharos_is_new
   changed_when: true

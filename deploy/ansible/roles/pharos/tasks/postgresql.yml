@@ -29,12 +29,17 @@
       {% for address in pharos_host_at | sort %}
       host all,replication all {{ address }}/{{ 128 if ':' in address else 32 }} scram-sha-256
       {% endfor %}
-  register: pharos_access
 
-- name: Start PostgreSQL
-  ansible.builtin.systemd:
-    name: postgresql@{{ pharos_version.stdout }}-main
-    state: "{{ 'restarted' if pharos_server_settings.changed else 'reloaded' if pharos_access.changed else 'started' }}"
+# After a rebuild, the server runs outside of its unit, which systemd could not start or reload.
+- name: Start PostgreSQL, or let it read these files
+  ansible.builtin.shell: | # noqa: command-instead-of-module
+    if {{ pharos_server_settings.changed | lower }} || ! pg_ctlcluster {{ pharos_version.stdout }} main status; then
+      systemctl restart postgresql@{{ pharos_version.stdout }}-main && echo changed
+    else
+      pg_ctlcluster --skip-systemctl-redirect {{ pharos_version.stdout }} main reload
+    fi
+  register: pharos_started
+  changed_when: "'changed' in pharos_started.stdout"
 
 - name: Start it with the host
   ansible.builtin.systemd:

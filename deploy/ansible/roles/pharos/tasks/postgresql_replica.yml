@@ -2,7 +2,7 @@
   ansible.builtin.blockinfile:
     path: ~postgres/.pgpass
     marker: "# {mark} Pharos"
-    block: "{{ lookup('file', pharos_credentials ~ '/' ~ pharos_database.key ~ '.pgpass') }}"
+    block: "{{ lookup('file', pharos_credentials ~ '/' ~ pharos_database.key ~ pharos_product.replica_file) }}"
     create: true
     owner: postgres
     mode: "0600"

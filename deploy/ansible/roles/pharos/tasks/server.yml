@@ -2,6 +2,21 @@
   ansible.builtin.apt:
     name: "{{ pharos_product.server + ['openssh-server'] }}"
 
+# Debian's units don't wait for the address on which the server listens.
+- name: Let the server wait for the network
+  ansible.builtin.shell:
+    cmd: |
+      set -e
+      install -D -m 644 /dev/stdin {{ pharos_drop_in }}
+      systemctl daemon-reload
+    stdin: |
+      [Unit]
+      Wants=network-online.target
+      After=network-online.target
+    creates: "{{ pharos_drop_in }}"
+  vars:
+    pharos_drop_in: /etc/systemd/system/{{ pharos_product.unit }}.service.d/50-pharos.conf
+
 - name: Link the scripts for rebuilds
   ansible.builtin.file:
     src: /usr/share/pharos/deploy/databases/{{ item }}

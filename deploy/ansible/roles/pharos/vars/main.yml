@@ -27,10 +27,14 @@ pharos_products:
   postgresql:
     server: [postgresql]
     client: postgresql-client
+    unit: postgresql@
     port: 5432
     user: postgres
+    replica_file: .pgpass
   mariadb:
     server: [mariadb-server, mariadb-backup]
     client: mariadb-client
+    unit: mariadb
     port: 3306
     user: root
+    replica_file: -replica.sql
