@@ -18,7 +18,11 @@ import (
 const HostsPeer = "debian-hosts"
 
 // Patience is the time that anything may take on three emulated hosts that share two cores.
-const Patience = 20 * time.Minute
+const Patience = time.Hour
+
+// clockRate is the speed of the clocks of the hosts. At the full rate, the emulation of their timers and heartbeats alone
+// needs more than two cores, and the nodes give each other up.
+const clockRate = 0.1
 
 // Network connects hosts with each other, and lets a workstation log in to them. It ends with the test.
 type Network struct {
@@ -28,6 +32,7 @@ type Network struct {
 	t     testkit.TB
 	image string
 	hub   *net.UDPConn
+	began time.Time // when the clocks of the hosts were right
 }
 
 // Host is a Debian with systemd, AppArmor and polkit, 2 GiB of memory and a disk of its own.
@@ -42,7 +47,7 @@ type Host struct {
 // NewNetwork returns a network with hosts, which are off. addresses has those in 10.0.0.0/8 by name.
 func NewNetwork(t testkit.TB, addresses map[string]string) (*Network, map[string]*Host) {
 	t.Helper()
-	n := &Network{t: t, Dir: testkit.ShortDir(t)}
+	n := &Network{t: t, Dir: testkit.ShortDir(t), began: time.Now()}
 	n.image = n.run(testkit.Path(t, "integration/peers/"+HostsPeer), "--which")
 	n.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", n.Dir+"/login")
 	var err error
@@ -57,7 +62,7 @@ func NewNetwork(t testkit.TB, addresses map[string]string) (*Network, map[string
 		hosts[name], config = h, config+fmt.Sprintf("Host %s\nHostName %s\nPort %d\n", address, h.ssh.Addr(), h.ssh.Port())
 		h.Erase()
 	}
-	config += "Host *\nUser root\nIdentityFile " + n.Dir + "/login\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nConnectTimeout 60\n"
+	config += "Host *\nUser root\nIdentityFile " + n.Dir + "/login\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\nConnectTimeout 600\n"
 	testkit.WriteFiles(t, n.Dir, map[string]string{"ssh_config": config})
 	go n.repeatFrames(hosts)
 	return n, hosts
@@ -104,14 +109,19 @@ func PowerOn(hosts ...*Host) {
 		if err != nil {
 			n.t.Fatalf("%v", err)
 		}
-		options := fmt.Sprintf("%s root=/dev/vda rw net.ifnames=0 systemd.hostname=%s systemd.setenv=ADDRESS=%s systemd.setenv=LOGIN=%s",
+		// With norandmaps, QEMU translates the code of a program once, and not for each process.
+		options := fmt.Sprintf("%s norandmaps root=/dev/vda rw net.ifnames=0 systemd.mask=user@0.service "+
+			"systemd.hostname=%s systemd.setenv=ADDRESS=%s systemd.setenv=LOGIN=%s",
 			emulationOptions, h.Name, h.Address, strings.Fields(string(key))[1])
-		h.qemu = testkit.Start(n.t, nil, exec.Command("qemu-system-x86_64", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot",
+		qemu := exec.Command("qemu-system-x86_64", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot",
 			"-m", "2048", "-kernel", n.image+"/kernel", "-initrd", n.image+"/initrd", "-append", options, "-device", "virtio-rng-pci",
 			"-drive", "if=virtio,cache=unsafe,file="+h.disk(),
 			"-nic", fmt.Sprintf("user,model=virtio,restrict=on,hostfwd=tcp:%s-:22", h.ssh),
 			"-nic", fmt.Sprintf("socket,model=virtio,mac=52:54:00:00:00:%02x,udp=%s,localaddr=%s", h.number(), n.hub.LocalAddr(), h.cable),
-		), testkit.NewLog(n.t, "the console of "+h.Name))
+		)
+		behind := time.Since(n.began).Seconds() * (1 - clockRate)
+		qemu.Env = append(os.Environ(), "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", fmt.Sprintf("FAKETIME=-%.3f x%g", behind, clockRate))
+		h.qemu = testkit.Start(n.t, nil, qemu, testkit.NewLog(n.t, "the console of "+h.Name))
 	}
 	for _, h := range hosts {
 		testkit.Within(h.network.t, Patience, testkit.WhileRunning(h.qemu, func() error {

@@ -42,7 +42,7 @@ func newWorkstation(t *testing.T) *workstation {
 // try runs a script on the workstation.
 func (w *workstation) try(script string) (string, error) {
 	cmd := exec.Command("bash", "-ec", script)
-	cmd.Dir, cmd.Env = w.dir, append(os.Environ(), "ANSIBLE_SSH_COMMON_ARGS=-F "+w.dir+"/ssh_config", "ANSIBLE_TIMEOUT=60", "ANSIBLE_LOG_PATH="+w.t.ArtifactDir()+"/ansible.log")
+	cmd.Dir, cmd.Env = w.dir, append(os.Environ(), "ANSIBLE_SSH_COMMON_ARGS=-F "+w.dir+"/ssh_config", "ANSIBLE_TIMEOUT=600", "ANSIBLE_LOG_PATH="+w.t.ArtifactDir()+"/ansible.log")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -91,8 +91,9 @@ func (w *workstation) await(host, block string) {
 }
 
 // TestTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
+// The same hosts then get the later runs of the role, because their setup takes long.
 func TestTutorial(t *testing.T) {
-	tier.Soak(t, 25*time.Minute, tier.Needs(HostsPeer), tier.Alone)
+	tier.Soak(t, 70*time.Minute, tier.Needs(HostsPeer), tier.Alone)
 	w := newWorkstation(t)
 	w.on("city-a", "aa-enabled; systemctl start polkit")
 	page, err := os.ReadFile(testkit.Path(t, "docs/tutorial.md"))
@@ -121,52 +122,59 @@ func TestTutorial(t *testing.T) {
 		}
 		t.Logf("%s %s: %s", m[1], m[2], time.Since(began).Round(time.Second))
 	}
+	w.repeat()
+	w.giveInvalidConfiguration()
+	w.upgrade()
+	w.replacePrimary("mariadb -N wiki -e")
 }
 
-// onlyPostgreSQL turns the example into a database without an application.
-const onlyPostgreSQL = `cd examples/wiki
-echo '[{name: Pharos, hosts: all, roles: [pharos]}]' >site.yml
-sed -i -e 's/mariadb/postgresql/; /^  backup:/d; /^  wiki:/,/needs:/d; /^stores:/,$d' pharos/pharos.yaml`
+func TestRoleWithPostgreSQL(t *testing.T) {
+	tier.Soak(t, 25*time.Minute, tier.Needs(HostsPeer), tier.Alone)
+	w := newWorkstation(t)
+	w.run(`cd examples/wiki
+		echo '[{name: Pharos, hosts: all, roles: [pharos]}]' >site.yml
+		sed -i -e 's/mariadb/postgresql/; /^  backup:/d; /^  wiki:/,/needs:/d; /^stores:/,$d' pharos/pharos.yaml`)
+	w.on("city-a", "systemctl start postgresql; cd /; runuser -u postgres -- psql -c 'CREATE USER wiki' -c 'CREATE DATABASE wiki OWNER wiki'")
+	w.run(playbook)
+	w.repeat()
+	w.replacePrimary("cd /; runuser -u postgres -- psql wiki -Atc")
+}
 
 var changedTasks = regexp.MustCompile(`changed=[1-9]`)
 
-// TestRoleOverTime repeats the role, gives it an invalid configuration, upgrades, and replaces a dead primary.
-func TestRoleOverTime(t *testing.T) {
-	for _, engine := range []struct{ name, adapt, client string }{
-		{"mariadb", "true", "mariadb -N wiki -e"},
-		{"postgresql", onlyPostgreSQL, "cd /; runuser -u postgres -- psql -Atc"},
-	} {
-		t.Run(engine.name, func(t *testing.T) {
-			tier.Soak(t, 35*time.Minute, tier.Needs(HostsPeer), tier.Alone)
-			w := newWorkstation(t)
-			w.run(engine.adapt)
-			w.run(playbook)
-			w.on("city-a", engine.client+" 'CREATE TABLE kept (n INT PRIMARY KEY); INSERT INTO kept VALUES (7)'")
-			if out := w.run(playbook); changedTasks.MatchString(out) {
-				t.Errorf("the second run has changed something:\n%s", out)
-			}
-
-			out, err := w.try("cd examples/wiki; cp -r pharos wrong; echo 'colour: red' >>wrong/pharos.yaml; ansible-playbook site.yml -e pharos_config=$PWD/wrong")
-			if w.on("city-b", "pharos check --node city-b"); err == nil || !strings.Contains(out, "colour") {
-				t.Errorf("found %v, expected the unknown key in:\n%s", err, out)
-			}
-
-			w.run(`dpkg-deb -R dist/*.deb next; sed -i '/^Version/s/$/+1/' next/DEBIAN/control; dpkg-deb -Znone -b next dist/*.deb`)
-			w.run(playbook)
-			for host := range w.hosts {
-				w.on(host, "test /proc/$(systemctl show --value -p MainPID pharos)/exe -ef /usr/bin/pharos; dpkg-query -W pharos | grep +1$")
-			}
-			w.await("remote", "$ pharos databases\nwikidb: primary at city-a.\nAutomatic failover to city-b is possible now.")
-
-			dead := w.hosts["city-a"]
-			dead.PowerOff()
-			w.await("remote", "$ pharos databases\nwikidb: primary at city-b")
-			dead.Erase()
-			PowerOn(dead)
-			w.run(playbook)
-			w.await("city-a", "$ pharos databases\nAutomatic failover to city-a is possible now.\n$ "+engine.client+" 'SELECT n FROM kept'\n7")
-		})
+func (w *workstation) repeat() {
+	if out := w.run(playbook); changedTasks.MatchString(out) {
+		w.t.Errorf("the second run has changed something:\n%s", out)
 	}
+}
+
+func (w *workstation) giveInvalidConfiguration() {
+	out, err := w.try("cd examples/wiki; cp -r pharos wrong; echo 'colour: red' >>wrong/pharos.yaml; ansible-playbook site.yml -e pharos_config=$PWD/wrong")
+	if err == nil || !strings.Contains(out, "colour") {
+		w.t.Errorf("found %v, expected the unknown key in:\n%s", err, out)
+	}
+	w.on("city-b", "pharos check --node city-b")
+}
+
+func (w *workstation) upgrade() {
+	w.run(`dpkg-deb -R dist/*.deb next; sed -i '/^Version/s/$/+1/' next/DEBIAN/control; dpkg-deb -Znone -b next dist/*.deb`)
+	w.run(playbook)
+	for host := range w.hosts {
+		w.on(host, "test /proc/$(systemctl show --value -p MainPID pharos)/exe -ef /usr/bin/pharos; dpkg-query -W pharos | grep +1$")
+	}
+	w.await("remote", "$ pharos databases\nwikidb: primary at city-a\nAutomatic failover to city-b is possible now.")
+}
+
+// replacePrimary gives city-a an empty disk. client is the command that runs a statement on a host.
+func (w *workstation) replacePrimary(client string) {
+	w.on("city-a", client+" 'CREATE TABLE kept (n INT PRIMARY KEY); INSERT INTO kept VALUES (7)'")
+	dead := w.hosts["city-a"]
+	dead.PowerOff()
+	w.await("remote", "$ pharos databases\nwikidb: primary at city-b")
+	dead.Erase()
+	PowerOn(dead)
+	w.run(playbook)
+	w.await("city-a", "$ pharos databases\nAutomatic failover to city-a is possible now.\n$ "+client+" 'SELECT n FROM kept'\n7")
 }
 
 func TestAnsibleLint(t *testing.T) {
