@@ -22,7 +22,7 @@
             php /usr/share/mediawiki/maintenance/install.php --dbname wiki --dbuser wiki --dbpass "$password" --skins Vector \
               --server http://www.wiki.example --scriptpath /mediawiki --confpath /etc/mediawiki \
               --pass {{ lookup('password', wiki_secrets ~ '/admin.password chars=hexdigits') }} Wiki Admin
-            sed -i '/wgDBserver/s/localhost/wikidb.wiki.example/; /wgEnableUploads/s/false/true/' /etc/mediawiki/LocalSettings.php
+            sed -i '/wgDBserver/s/".*"/"wikidb.wiki.example"/; /wgEnableUploads/s/false/true/' /etc/mediawiki/LocalSettings.php
           changed_when: true
 
         - name: Keep its settings
