@@ -40,7 +40,7 @@ func (c pgControl) review(ctx context.Context) (Review, error) {
 	databases, err := c.query(ctx, "SELECT datname FROM "+pgApplications+" d WHERE datallowconn ORDER BY datname")
 	for _, d := range databases {
 		switch r, err := c.unlogged(ctx, d["datname"]); {
-		case err != nil && strings.Contains(err.Error(), "setlocale()"): // replication works without the locale, but no session does
+		case err != nil && strings.Contains(err.Error(), "locale is incompatible"): // replication works without the locale, but no session does
 			found.Obstacles = append(found.Obstacles, words.NewObstacle("its host lacks the locale of database "+d["datname"], "install that locale, and restart the server"))
 		case err != nil:
 			found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("unlogged tables of database %s, if any, will be empty at the new primary. They can't be listed: %v", d["datname"], err))
