@@ -45,7 +45,7 @@ func simulateComparisons(t *testing.T, s schedule, night func(context.Context, *
 	w := simulate(t, s, func(w *world) { w.plan.Compare = true }, func(ctx context.Context, w *world) {
 		w.locked(func() {
 			for _, n := range w.nodes {
-				n.process.runner.comparisons.compare = slow.compare
+				n.process.runner.comparisons.Compare = slow.compare
 			}
 		})
 		night(ctx, w, &slow)

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -54,7 +55,7 @@ type execution struct {
 	rounds    rounds // of the step prepare
 	progress  progress
 
-	comparisons *comparisons
+	comparisons *comparison.Set
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
 	owns    func(context.Context) error
