@@ -26,7 +26,7 @@ type GossipConfig struct {
 	Self     policy.NodeID
 	Members  map[policy.NodeID]Member // all configured nodes, including Self; addresses are host:port
 	Listen   string                   // "": Self's address
-	KeysFile string                   // gossip keys, see `pharos cluster keys`
+	KeysFile string                   // gossip keys, see `pharos cluster gossip-key`
 	Blocked  []policy.SiteID          // sites that are blocked from the start, as with Block
 	Decoder  *Decoder
 	Log      *slog.Logger

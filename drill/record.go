@@ -135,7 +135,7 @@ func (p *Plan) realRun(runs []plan.Run, since time.Time) *plan.Run {
 // mayBegin returns an error if a drill of a plan can't begin now.
 func mayBegin(p *Plan, drills, runs []plan.Run, now time.Time) error {
 	if r := p.realRun(runs, now); r != nil {
-		return fmt.Errorf("%w: %s %s has not ended: see pharos plan status %[3]s", ErrRefused, r.Kind, r.ID)
+		return fmt.Errorf("%w: %s %s has not ended: see pharos plan status %[3]s", ErrRefused, r.Verb(), r.ID)
 	}
 	for _, r := range drills {
 		if r.Plan == p.Name && r.Owner == p.Node && !r.State.Final() {

@@ -56,7 +56,7 @@ var mayImport = map[string][]string{
 	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"drill/sandbox":         {},
 	"plan/comparison":       {"policy", "database"},
-	"plan":                  {"policy", "plan/comparison", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded", "replication/appfolder"},
+	"plan":                  {"policy", "plan/comparison", "recovery", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded", "replication/appfolder"},
 	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded"},
 	"database/register":     {"policy", "safeguard/bounded"},
 	"safeguard/admit":       {},

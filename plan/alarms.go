@@ -107,7 +107,7 @@ func (r *Run) blocksWrites(now time.Time) bool {
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
 func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
-	name, options := fmt.Sprintf("%s %s", r.Kind, r.ID), r.optionsText()
+	name, options := fmt.Sprintf("%s %s", r.Verb(), r.ID), r.optionsText()
 	if r.Planned() && r.blocksWrites(status.Now) { // also for the alarms that name a cause
 		a.Severity = policy.Critical
 	}

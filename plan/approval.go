@@ -63,7 +63,7 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	asked.Terms = &Terms{Operators: max(p.Approvals, r.Operators), Digest: hex.EncodeToString(digest[:16])}
 	move := fmt.Sprintf("It moves %s from %s to %s.", NameServices(r.Services), words.And(r.From), r.To)
 	if r.inPlace() {
-		move = fmt.Sprintf("It replaces the data of %s at %s.", NameServices(r.Services), r.To)
+		move = fmt.Sprintf("It replaces the data of %s at %s.", cmp.Or(r.Dataset, NameServices(r.Services)), r.To)
 	}
 	if healthy {
 		move += " No failure of the services is detected."
@@ -197,7 +197,7 @@ func (r *Runner) approve(ctx context.Context, cfg Config, status policy.Status, 
 
 // approvalAlarm returns the alarm that calls the next operator.
 func (r *Run) approvalAlarm(a policy.AlarmStatus) policy.AlarmStatus {
-	a.Code, a.Title = policy.AlarmRunNeedsApproval, fmt.Sprintf("%s %s needs an approval", r.Kind, r.ID)
+	a.Code, a.Title = policy.AlarmRunNeedsApproval, fmt.Sprintf("%s %s needs an approval", r.Verb(), r.ID)
 	a.Detail, a.Command = r.Question.Method+words.Prefix(" ", r.ApprovalText()), "pharos plan resume "+r.ID
 	a.Stage = len(r.Confirmed) + len(r.Approvals) // receivers are notified again
 	if !r.Planned() {

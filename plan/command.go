@@ -25,6 +25,11 @@ func (q Request) invocation() string {
 		return fmt.Sprintf("pharos databases %s %s --to %s", q.Kind, q.Database, q.Site)
 	}
 	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
+	if q.Dataset != "" {
+		line = "pharos restore " + q.Dataset
+	} else if q.earlier() {
+		line = "pharos restore --plan " + q.Plan
+	}
 	if q.Unplanned {
 		line += " --unplanned"
 	}
@@ -75,7 +80,7 @@ func (q Request) forReplicas() string {
 // another restore returns to the state before.
 func (r *Run) reverse() Request {
 	if r.inPlace() {
-		return Request{Kind: Failover, Plan: r.Plan, Reason: "return", At: r.Started.Truncate(time.Second)}
+		return Request{Kind: Failover, Plan: r.Plan, Dataset: r.Dataset, Reason: "return", At: r.Started.Truncate(time.Second)}
 	}
 	if r.Database != "" {
 		return Request{Kind: Switchover, Database: r.Database, Site: r.From[0], Reason: "return"}

@@ -15,6 +15,8 @@ type Config struct {
 	Node  policy.NodeID
 	Nodes []Node // all nodes with the role plan, in the order of their names
 	Plans []Plan
+	// Implied has a plan for each place of each dataset with recovery points.
+	Implied []Implied
 	// Pairs are the databases with automatic failover, also those that no plan moves.
 	Pairs   []Database
 	Observe bool // mode: observe, in which the voters change nothing
@@ -58,7 +60,13 @@ func (c Config) Databases() []Database {
 	for _, d := range c.Pairs {
 		byName[d.Name] = d
 	}
-	for _, p := range c.Plans {
+	plans := slices.Clone(c.Plans)
+	for _, p := range c.Implied {
+		if p.Lacks == "" {
+			plans = append(plans, p.Plan)
+		}
+	}
+	for _, p := range plans {
 		for _, d := range p.Databases {
 			byName[d.Name] = d
 		}

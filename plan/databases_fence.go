@@ -87,7 +87,7 @@ func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
 			}
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s/%s", db.Name, m.Site, r.ID), Shared: true, Since: step.Started,
-				Title:   fmt.Sprintf("%s %s can't block writes to %s", r.Kind, r.ID, m.Instance),
+				Title:   fmt.Sprintf("%s %s can't block writes to %s", r.Verb(), r.ID, m.Instance),
 				Detail:  fmt.Sprintf("%s. %s: run %s on its host", m.Error, remedy, db.Engine.StopCommand),
 				Error:   m.Error,
 				Command: "pharos plan status " + r.ID,

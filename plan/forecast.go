@@ -63,14 +63,14 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return Forecast{}, err
 	}
-	f := Forecast{Request: q, From: run.From, To: run.To, After: plan.After, Method: run.Method(), Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
+	f := Forecast{Request: run.Request, From: run.From, To: run.To, After: plan.After, Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
 	if run.needsApprovals(*plan) {
 		f.Approvals = plan.Approvals
 	}
 	run.Outage.OldTTL = 0 // it delays the fence only in a run
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
-	f.compared = x.compared()
+	f.Method, f.compared = x.method(), x.compared()
 	f.Estimate = run.estimate(x.lastDrill(ctx))
 	for _, name := range run.Sequence {
 		step := x.step(name)

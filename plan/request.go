@@ -44,9 +44,9 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if c.err != nil {
 		return c.run, c.err
 	}
-	c.run.ID = q.Name() + c.all.freeSuffix([]string{q.Name()})
+	c.run.ID = c.run.Name() + c.all.freeSuffix([]string{c.run.Name()})
 	if q.SkipApprovals && c.plan.Approvals > 1 {
-		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Kind, c.run.ID)); err != nil {
+		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Verb(), c.run.ID)); err != nil {
 			return c.run, err
 		}
 	}
@@ -55,7 +55,7 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 
 func (q Request) hasReason() error {
 	if strings.TrimSpace(q.Reason) == "" {
-		return refuse(ErrInvalid, "a %s needs a reason: %s", q.Kind, q.command())
+		return refuse(ErrInvalid, "a %s needs a reason: %s", q.Verb(), q.command())
 	}
 	return nil
 }
@@ -171,6 +171,12 @@ func (r *Runner) ready(ctx context.Context, plan Plan, run Run) Condition {
 
 // newRun returns the record of a run that has not started.
 func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run, error) {
+	if q.Dataset != "" {
+		var err error
+		if q, err = (&execution{cluster: r.cluster}).restoreRequest(ctx, cfg, q); err != nil {
+			return nil, Run{Request: q}, err
+		}
+	}
 	run := Run{Request: q, Author: q.Author, Sequence: moveSequence, State: Running, Step: StepCheck, Started: time.Now().UTC().Truncate(time.Millisecond)}
 	if err := cfg.validate(q); err != nil {
 		return nil, run, err
@@ -198,6 +204,9 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if q.Database != "" {
 		run.withinPair(&plan.Databases[0])
 	}
+	if q.Dataset != "" && len(plan.Services) == 0 && !run.Restores[0].isMachine() { // these steps would check nothing
+		run.Sequence = slices.DeleteFunc(slices.Clone(run.Sequence), func(s Step) bool { return s == StepStart || s == StepVerify })
+	}
 	run.setTTL(status, plan)
 	run.Outage.Goal = plan.RTO
 	return plan, run, nil
@@ -208,6 +217,7 @@ func (c Config) validate(q Request) error {
 	switch d := database.Find(c.Pairs, q.Database); {
 	case q.Unplanned && q.Kind != Failback:
 		return refuse(ErrInvalid, "found an unplanned %s, expected a failback: only that has both forms", q.Kind)
+	case q.Dataset != "": // see restoreRequest
 	case q.Database == "" && c.find(q.Plan) == nil:
 		return refuse(ErrUnknown, "there is no plan %s: see pharos plan list", q.Plan)
 	case q.earlier() && (q.Kind != Failover || q.Database != ""):
@@ -215,7 +225,7 @@ func (c Config) validate(q Request) error {
 	case q.earlier() && len(c.find(q.Plan).Restorable) == 0:
 		return refuse(ErrInvalid, "plan %s can't restore an earlier state: add datasets with recovery points to plans.%[1]s.datasets", q.Plan)
 	case q.Database == "" && q.Kind != Failover && c.find(q.Plan).InPlace():
-		return refuse(ErrInvalid, "plan %s restores in place, so it has no %s: see pharos failover %[1]s --dry-run, and its flag --at", q.Plan, q.Kind)
+		return refuse(ErrInvalid, "plan %s restores in place, so it has no %s: see pharos restore --plan %[1]s --dry-run, and its flag --at", q.Plan, q.Kind)
 	case q.Database == "":
 	case d == nil:
 		return refuse(ErrUnknown, "there is no database %s with the key failover: see pharos databases", q.Database)
@@ -292,7 +302,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 	case back && len(plan.Databases) > 0 && other.Step == StepVerify:
 		return refuse(ErrConflict, "the former primary is not a replica of %s yet. To return without the changes that were made there since the promotion, run %s", other.To, other.back())
 	}
-	return refuse(ErrConflict, "%s %s is %s in step %s: see pharos plan status %s", other.Kind, other.ID, other.State, other.Step, other.ID)
+	return refuse(ErrConflict, "%s %s is %s in step %s: see pharos plan status %s", other.Verb(), other.ID, other.State, other.Step, other.ID)
 }
 
 // Command stores a command for the owner of a run.

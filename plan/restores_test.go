@@ -326,7 +326,7 @@ func TestRestoreTasks(t *testing.T) {
 func TestCommandsKeepTheTime(t *testing.T) {
 	at := time.Date(2026, 12, 17, 10, 55, 0, 5e8, time.FixedZone("CET", 3600))
 	run := Run{Request: Request{Plan: "repair", Kind: Failover, Reason: "INC-12", At: at}, From: []policy.SiteID{"a"}, To: "a", Started: at.Add(time.Hour)}
-	want := []string{`pharos failover repair --at "2026-12-17 09:55:00.5" --reason "INC-12"`, `pharos failover repair --at "2026-12-17 10:55:00" --reason "return"`}
+	want := []string{`pharos restore --plan repair --at "2026-12-17 09:55:00.5" --reason "INC-12"`, `pharos restore --plan repair --at "2026-12-17 10:55:00" --reason "return"`}
 	if diff := cmp.Diff(want, []string{run.withoutSource(), run.back()}); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

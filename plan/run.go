@@ -70,6 +70,8 @@ type Request struct {
 	// Database is set instead of Plan for a run that moves only this database, within its pair, to Site.
 	Database string        `json:"database,omitempty"`
 	Site     policy.SiteID `json:"site,omitempty" maxLength:"63" doc:"for a database: the site of the member that becomes the primary"`
+	// Dataset is set for a restore in place. The node then chooses Plan, Site and Kind.
+	Dataset string `json:"dataset,omitzero" readOnly:"true" doc:"for a restore in place: the dataset"`
 
 	Kind          Kind   `json:"kind" enum:"switchover,failover,failback"`
 	Unplanned     bool   `json:"unplanned,omitempty" doc:"failback only: the target is lost, so it is not needed"`
@@ -87,11 +89,13 @@ type Request struct {
 // earlier reports whether the operator has named the state to restore.
 func (q Request) earlier() bool { return !q.At.IsZero() || !q.AsOf.IsZero() }
 
-// Name returns the name of the plan or the database.
-func (q Request) Name() string { return cmp.Or(q.Database, q.Plan) }
+// Name returns the name of the plan, the database or the dataset.
+func (q Request) Name() string { return cmp.Or(q.Database, q.Dataset, q.Plan) }
 
 // sameObject reports whether two requests name the same plan or the same database.
-func (q Request) sameObject(o Request) bool { return q.Plan == o.Plan && q.Database == o.Database }
+func (q Request) sameObject(o Request) bool {
+	return q.Plan == o.Plan && q.Database == o.Database && q.Dataset == o.Dataset
+}
 
 // Run is the record of one execution of a plan.
 type Run struct {
@@ -212,8 +216,8 @@ type Command struct {
 	SkipApprovals bool        `json:"skip_approvals,omitzero" doc:"confirm alone in a plan with approvals; needs the role admin"`
 }
 
-// Objects returns the names of the services of a run, or that of its only database.
-func (r *Run) Objects() string { return cmp.Or(r.Database, words.Join(r.Services, ", ")) }
+// Objects returns the names of the services of a run, or that of its only database or dataset.
+func (r *Run) Objects() string { return cmp.Or(r.Database, r.Dataset, words.Join(r.Services, ", ")) }
 
 // Planned reports whether the run needs both sides and loses no data.
 func (q Request) Planned() bool { return q.Kind != Failover && !q.Unplanned }

@@ -15,7 +15,7 @@ import (
 type redirectStep work
 
 func (s redirectStep) condition() string {
-	if s.run.Database != "" { // the services that follow it need no order
+	if len(s.plan.Services) == 0 { // services that follow a database need no order
 		return "all nodes have the same answers"
 	}
 	return fmt.Sprintf("all nodes answer %s with %s", NameServices(s.plan.Services), s.run.To)
@@ -72,6 +72,9 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 		late = append(late, beside...)
 	}
 	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind), len(status.Members), s.answers(status))
+	if len(status.Members) == 1 && len(s.plan.Services) == 0 {
+		answered = s.condition()
+	}
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
@@ -89,7 +92,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 
 // answers describes the answers of this node, such as "answer shop, pay with city-a; mail with city-b".
 func (s redirectStep) answers(status policy.Status) string {
-	if s.run.Database != "" {
+	if len(s.plan.Services) == 0 {
 		return "have the same answers"
 	}
 	var order []string

@@ -16,6 +16,9 @@ import (
 type startStep work
 
 func (s startStep) condition() string {
+	if len(s.plan.Services) == 0 {
+		return fmt.Sprintf("%s runs at %s", s.run.Objects(), s.run.To)
+	}
 	return fmt.Sprintf("load balancers at %s accept connections", s.run.To)
 }
 

@@ -31,10 +31,16 @@ func inParallel[T, R any](ctx context.Context, items []T, check func(T) R) []R {
 type verifyStep work
 
 func (s verifyStep) condition() string {
+	if len(s.plan.Services) == 0 {
+		return fmt.Sprintf("%s runs at %s", s.run.Objects(), s.run.To)
+	}
 	return fmt.Sprintf("%s %s healthy at %s", NameServices(s.plan.Services), words.Plural(len(s.plan.Services), "is", "are"), s.run.To)
 }
 
 func (s verifyStep) check(ctx context.Context) Condition {
+	if len(s.plan.Services) == 0 {
+		return join(s.condition(), ": ", s.checkEach(ctx))
+	}
 	var failed []string
 	usable := !s.run.Planned() && s.waited(StepVerify, time.Now())
 	errs := inParallel(ctx, s.plan.Services, func(id policy.ServiceID) error { return s.cluster.CheckHealth(ctx, id, s.run.To) })

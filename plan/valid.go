@@ -13,7 +13,7 @@ import (
 func (r *Run) valid() bool {
 	state := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
 	sites := len(r.From) > 0 && policy.ValidNames(r.From...) && policy.ValidNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
-	object := r.Database == "" || r.Plan == "" && r.Site == r.To
+	object := (r.Database == "" || r.Plan == "" && r.Site == r.To) && (r.Dataset == "" || r.inPlace() && slices.Equal(r.restoredNames(), []string{r.Dataset}))
 	group := r.Group == nil || policy.ValidNames(r.Group.Name, r.Group.ID) && policy.ValidNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
 	return r.Drill == nil && group && policy.ValidNames(r.Awaits...) && state && sites && object && policy.ValidNames(r.ID, r.Name(), string(r.Kind)) && policy.ValidNames(r.restoredNames()...)
 }

@@ -381,7 +381,7 @@ func (r *Replicator) AddKeys(all []Status, keys []KeyHolder) {
 	datasets := r.config().withPoints()
 	for i, s := range all {
 		if slices.ContainsFunc(datasets, func(d Dataset) bool { return d.Name == s.Dataset }) {
-			all[i].Keys = keys
+			all[i].Keys = append([]KeyHolder{}, keys...) // not nil
 		}
 	}
 }

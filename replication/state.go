@@ -148,7 +148,7 @@ type Status struct {
 	// Awaited are the exceptions from CompleteTo: files that were written at former sources.
 	Awaited []Awaited `json:"awaited,omitempty"`
 	// Keys are the nodes with a key for recovery points; nil if the dataset has none.
-	Keys []KeyHolder `json:"keys,omitempty"`
+	Keys []KeyHolder `json:"keys,omitzero"`
 	// Slot is the replication slot of a database; nil if its engine has none, or if this node has not checked it.
 	Slot *dblog.Slot `json:"slot,omitempty"`
 	// Lock is the configured lock of recovery points.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -13,9 +14,10 @@ func (a *app) backupCmd() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "backup",
 		Short: "List, make and verify the backups of files, databases and machines",
-		Long: `A backup is a recovery point of a dataset. 'pharos replication status' lists the
-datasets with their state, and 'pharos restore' brings one back.`,
-		Example: `  pharos backup list shopdb
+		Long: `A backup is a recovery point of a dataset. 'pharos restore' brings one back, in
+place or to another folder.`,
+		Example: `  pharos backup list
+  pharos backup list shopdb
   pharos backup ls documents letters --at "2 hours ago"
   pharos backup run documents`,
 	}, a.backupListCmd(), a.backupLsCmd(), a.backupRunCmd(), a.backupVerifyCmd())
@@ -33,7 +35,7 @@ of the backups at the target. It needs the role approve.
 Exit codes: 0 the backup is complete · 1 failed, blocked, suspect or interrupted.`,
 		Example: "  pharos backup run documents",
 		Args:    requireArgs("DATASET"),
-		RunE:    func(cmd *cobra.Command, args []string) error { return a.runDataset(cmd.Context(), args[0], order) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return a.runBackup(cmd.Context(), args[0], order) },
 	}
 	cmd.Flags().StringVar(&order.Target, "to", "", "only to the `store` (default: all targets)")
 	cmd.Flags().BoolVar(&order.Accept, "accept", false, "accept the changes that block the dataset or make it suspect")
@@ -53,7 +55,7 @@ Exit codes: 0 verified · 1 failed, blocked, suspect or interrupted.`,
 		Example: "  pharos backup verify documents",
 		Args:    requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := a.runDataset(cmd.Context(), args[0], order); err != nil {
+			if err := a.runBackup(cmd.Context(), args[0], order); err != nil {
 				return err
 			}
 			all, err := a.replicationStatus(cmd.Context(), "", args[0])
@@ -67,4 +69,16 @@ Exit codes: 0 verified · 1 failed, blocked, suspect or interrupted.`,
 	}
 	cmd.Flags().StringVar(&order.Target, "to", "", "only in the `store` (default: all targets)")
 	return cmd
+}
+
+// runBackup is runDataset for a dataset with backups.
+func (a *app) runBackup(ctx context.Context, name string, order api.ReplicationOrder) error {
+	all, err := a.replicationStatus(ctx, "", name)
+	if err != nil {
+		return err
+	}
+	if all[0].Keys == nil {
+		return usagef("dataset %s is a copy between stores, which has no backups: use pharos replication run %[1]s", name)
+	}
+	return a.runDataset(ctx, name, order)
 }

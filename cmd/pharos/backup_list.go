@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,8 +21,8 @@ func (a *app) backupListCmd() *cobra.Command {
 	var changes bool
 	var asOf asOfFlag
 	cmd := &cobra.Command{
-		Use:   "list DATASET",
-		Short: "List the backups of a dataset, and the times that can be restored",
+		Use:   "list [DATASET]",
+		Short: "List the datasets with backups, or the times to which one can be restored",
 		Long: `List the states to which a dataset can be restored, the latest first. SENT is
 the size of the changes since the one before. A full run verifies a recovery
 point: it reads all data back from the target. Each TIME selects its own recovery
@@ -31,12 +32,19 @@ that was read from its disks, and STATE says whether its guest was frozen.
 
 --changes shows the share of the recovery point before that was overwritten or
 deleted. A sudden rise can be the start of an attack.`,
-		Example: `  pharos backup list vms
+		Example: `  pharos backup list
+  pharos backup list vms
   pharos backup list vms --changes
   pharos backup list vms --as-of "2026-12-17 03:12:39"
   pharos backup list vms --from cloud --config /etc/pharos/pharos.yaml`,
-		Args: requireArgs("DATASET"),
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && (path != "" || from != "" || changes || cmd.Flags().Changed("as-of")) {
+				return usagef("expected DATASET")
+			} else if len(args) == 0 {
+				all, err := a.replicationStatus(cmd.Context(), "", "")
+				return show(a, (*page).backups)(slices.DeleteFunc(all, func(s replication.Status) bool { return s.Keys == nil }), err)
+			}
 			at, err := asOf.time()
 			if err != nil {
 				return err
@@ -64,6 +72,24 @@ deleted. A sudden rise can be the start of an attack.`,
 	cmd.Flags().StringVar(&from, "from", "", "the `store` with the recovery points (default: the first target)")
 	cmd.Flags().BoolVar(&changes, "changes", false, "show the share of the data that each recovery point has changed")
 	return cmd
+}
+
+// backups prints the newest state that each store has of the datasets with backups.
+func (p *page) backups(all []replication.Status) {
+	if len(all) == 0 {
+		p.linef("No dataset has backups: see docs/recovery.md.")
+		return
+	}
+	t := newTable("", "DATASET", "STORE", "STATE", "LATEST (UTC)")
+	for _, s := range all {
+		latest := cs(yellow, "none yet")
+		if !s.CompleteTo.IsZero() {
+			latest = c(s.CompleteTo.UTC().Format(time.DateTime) + ", " + ago(time.Now(), s.CompleteTo))
+		}
+		t.add(c(s.Dataset), c(s.Target), cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition)), latest)
+	}
+	p.table(t)
+	p.linef("For all times that can be restored: pharos backup list %s", all[0].Dataset)
 }
 
 func (a *app) warnOfDamage(damage error) {

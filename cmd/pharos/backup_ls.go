@@ -37,7 +37,7 @@ restore, the command reads the copy directly.`,
 			return requireArgs("DATASET")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if r.At, err = parseTime("at", at, time.Now()); err != nil {
+			if r.At, err = parseState(cmd, at); err != nil {
 				return err
 			}
 			versions, err := asOf.time()
@@ -57,7 +57,7 @@ restore, the command reads the copy directly.`,
 	configFlag(cmd, &path)
 	asOf.add(cmd, asOfUsage)
 	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
-	cmd.Flags().StringVar(&at, "at", "", "the recovery point at this `time`, in UTC unless it has an offset (default: the latest)")
+	cmd.Flags().StringVar(&at, "at", "", atUsage)
 	cmd.Flags().Uint16Var(&depth, "depth", 0, "only this `number` of levels below PATH (default: all)")
 	return cmd
 }

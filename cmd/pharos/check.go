@@ -51,7 +51,7 @@ prints the answer of each name while all endpoints are up. Changes nothing.
 
 --diff shows how a reload would change the answers of the running node.
 --delegation compares the zones' NS and glue records with those of their parents,
-and reports DS records at the parents, because Pharos serves no signatures.
+and the DS records there with the keys of the zones.
 
 A missing certificate or key file is only a warning, because it may exist on the
 node.

@@ -19,10 +19,11 @@ import (
 func (a *app) clusterCmd() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "cluster",
-		Short: "Set up a cluster, show its nodes, create keys, run drills",
+		Short: "Set up a cluster, show its nodes, and manage their keys",
 		Example: `  pharos cluster init 10.1.0.5 10.2.0.5 10.3.0.5
   pharos cluster status`,
-	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterRevokeCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(), a.keysCmd())
+	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterRevokeCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(),
+		a.gossipKeyCmd(a.gossipKeyNewCmd()), formerSpelling("cluster keys", a.gossipKeyCmd(formerSpelling("cluster keys new", a.gossipKeyNewCmd(), "cluster gossip-key new")), "cluster gossip-key"))
 }
 
 func (a *app) clusterStatusCmd() *cobra.Command {
@@ -77,10 +78,10 @@ func (a *app) clusterBlockCmd() *cobra.Command {
 	order := api.OrderRequest{Kind: policy.KindBlock}
 	cmd := a.orderCmd(&order, &cobra.Command{
 		Use:   "block SITE --for TIME --reason REASON",
-		Short: "Start a drill: block the traffic between this node and a site",
+		Short: "Simulate a cut link: block the traffic between this node and a site",
 		Long: `The node drops the gossip of the site's nodes, and its health checks of the site
 fail, as if the link were down. Run it on the nodes of both sites to simulate a
-broken link. The drill ends after --for. It needs cluster.drills: true in the
+broken link. The block ends after --for. It needs cluster.drills: true in the
 configuration and the role approve.`,
 		Example:           `  pharos cluster block city-b --for 5m --reason "drill: DWDM failure"`,
 		Args:              requireArgs("SITE"),
@@ -98,7 +99,7 @@ configuration and the role approve.`,
 func (a *app) clusterUnblockCmd() *cobra.Command {
 	return a.orderCmd(&api.OrderRequest{Kind: policy.KindBlock, Clear: true}, &cobra.Command{
 		Use:               "unblock SITE",
-		Short:             "End a drill before its time limit",
+		Short:             "End a block before its time limit",
 		Example:           "  pharos cluster unblock city-b",
 		Args:              requireArgs("SITE"),
 		ValidArgsFunction: a.complete(blockedSites),

@@ -42,16 +42,13 @@ slower than the RTO goal.`,
 		Args:              requireArgs("PLAN"),
 		ValidArgsFunction: a.completePlans(drilledPlans),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.At, err = parseTime("at", at, time.Now()); err != nil {
+			if q.At, err = parseState(cmd, at); err != nil {
 				return err
 			}
 			if q.AsOf, err = asOf.time(); err != nil {
 				return err
 			}
-			switch q.Plan = args[0]; {
-			case cmd.Flags().Changed("at") && at == "":
-				return usagef(`--at needs a time, such as "2026-12-17 09:55"`)
-			case q.Keep < 0 || q.Keep > drill.MaxKeep:
+			if q.Plan = args[0]; q.Keep < 0 || q.Keep > drill.MaxKeep {
 				return usagef("--keep %s: expected at most %s", api.Duration(q.Keep), api.Duration(drill.MaxKeep))
 			}
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {
@@ -70,7 +67,7 @@ slower than the RTO goal.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&at, "at", "", "restore the state at this `time`, in UTC unless it has an offset (default: the latest)")
+	cmd.Flags().StringVar(&at, "at", "", atUsage)
 	asOf.add(cmd, asOfUsage)
 	durationFlag{value: &q.Keep}.add(cmd, "keep", 0, "keep the sandbox for this `duration` after the result, for 'pharos drill shell'")
 	cmd.Flags().StringVarP(&q.Reason, "reason", "r", "", "`reason` for the drill, shown in the report and the audit")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"time"
 
@@ -12,72 +13,108 @@ import (
 )
 
 func (a *app) failoverCmd() *cobra.Command {
-	order := api.OrderRequest{Kind: policy.KindActiveMetro}
-	var service, at string
-	var all bool
+	var former redirectFlags
+	var at string
 	var asOf asOfFlag
 	cmd := &cobra.Command{
-		Use:   "failover {PLAN | --service S --to METRO | --all --to METRO} --reason REASON",
-		Short: "Move a plan, a service or all services away from a lost site",
-		Long: `With PLAN, promote the databases at the plan's target, and answer DNS with it,
-although the source is lost. The command states the data loss and asks for a
-confirmation. While the source works, use 'pharos switchover': it loses no data.
-Data without a working replica there is restored from its recovery points. With
---at, all data with recovery points is, as it was at that time. With --as-of, it
-is restored from the versions that the buckets had before an attack.
-PLAN can be a group: all its plans then move, after one confirmation.
-For a database within its metro, see 'pharos databases failover'.
+		Use:   "failover PLAN --reason REASON",
+		Short: "Move the services of a plan and their data away from a lost site",
+		Long: `Promote the databases at the plan's target, and answer DNS with it, although the
+source is lost. Data without a working replica there is restored from its latest
+backup. The command states the data loss and asks for a confirmation.
 
-With --service or --all, change DNS answers only: no server is fenced and no
-database promoted. Afterwards Pharos chooses among the endpoints of the metro,
-including its standby sites. Sites that come back later do not reclaim the
-traffic. The command warns if a node of the old metro could still start with the
-old answer, and until when. Needs the role approve.`,
-		Example: `  pharos failover to-remote --reason "INC-9: fire"
-  pharos failover repair --at "2026-12-17 09:55" --reason "INC-12: ransomware"
-  pharos failover --all --to far --reason "both sites of the city are lost" --dry-run
-  pharos failover --service shop --to far --reason "INC-9: fire"`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			order.Key = policy.ServiceScope(policy.ServiceID(service)).String()
+While the source works, use 'pharos switchover': it loses no data.
+To return to an earlier time, use 'pharos restore'.
+
+` + longPlan,
+		Example: `  pharos failover to-remote --dry-run
+  pharos failover to-remote --reason "INC-9: fire"`,
+		ValidArgsFunction: a.completePlans(planNames),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			redirects := former.service != "" || former.all || former.order.Metro != ""
 			switch {
 			case cmd.Flags().Changed("at") && (len(args) == 0 || at == ""): // an unset variable must not mean the latest state
-				return usagef("--at needs a plan and a time: pharos failover PLAN --at \"2026-12-17 09:55\"")
+				return usagef("--at needs a plan and a time: pharos restore --plan PLAN --at \"2026-12-17 09:55\"")
 			case cmd.Flags().Changed("as-of") && len(args) == 0:
-				return usagef("--as-of needs a plan: pharos failover PLAN --as-of \"2026-12-17 03:12:39\"")
-			case len(args) == 1 && service == "" && !all && order.Metro == "":
-				if cmd.Flags().Changed("wait") || cmd.Flags().Changed("wait-for") {
-					return usagef("--wait and --wait-for do not apply to a plan, whose run waits for all reachable nodes: leave them out")
-				}
-				f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: order.Reason}, dryRun: order.DryRun, breakGlass: order.BreakGlass}
-				var err error
-				if f.At, err = parseTime("at", at, time.Now()); err != nil {
-					return err
-				}
-				if f.AsOf, err = asOf.time(); err != nil {
-					return err
-				}
-				return a.runPlan(cmd.Context(), args[0], f)
-			case len(args) > 0:
-				return usagef("unexpected %q: expected a plan, --service SERVICE or --all", strings.Join(args, " "))
-			case all:
-				order.Key = policy.AllServices
-			case service == "":
-				return usagef("expected a plan, --service SERVICE or --all")
+				return usagef("--as-of needs a plan: pharos restore --plan PLAN --as-of \"2026-12-17 03:12:39\"")
+			case len(args) > 1, len(args) == 1 && redirects:
+				return usagef("unexpected %q: expected only a plan", strings.Join(args, " "))
+			case redirects:
+				return former.run(cmd.Context(), a)
+			case len(args) == 0:
+				return usagef("expected a plan: see pharos plan list")
+			case cmd.Flags().Changed("wait") || cmd.Flags().Changed("wait-for"):
+				return usagef("--wait and --wait-for do not apply to a plan, whose run waits for all reachable nodes: leave them out")
 			}
-			if order.Metro == "" {
-				return usagef("expected --to METRO")
+			o := former.order
+			f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: o.Reason}, dryRun: o.DryRun, breakGlass: o.BreakGlass}
+			if f.At, err = parseTime("at", at, time.Now()); err != nil {
+				return err
 			}
-			return a.giveOrder(cmd.Context(), order)
+			if f.AsOf, err = asOf.time(); err != nil {
+				return err
+			}
+			return a.runPlan(cmd.Context(), args[0], f)
 		},
 	}
-	addOrderFlags(cmd, &order)
-	cmd.Flags().StringVar(&service, "service", "", "the `service` to fail over")
-	cmd.Flags().BoolVar(&all, "all", false, "fail over every service that has endpoints in the metro")
-	cmd.Flags().StringVar((*string)(&order.Metro), "to", "", "the `metro` to fail over to")
-	cmd.Flags().StringVar(&at, "at", "", "with PLAN: restore the state at this `time`, in UTC unless it has an offset")
-	asOf.add(cmd, "with PLAN: restore from the versions that the buckets had at this `time`")
+	former.add(a, cmd)
+	cmd.Flags().StringVar(&at, "at", "", atUsage)
+	asOf.add(cmd, asOfUsage)
+	cmd.Flags().Lookup("break-glass").Usage = breakGlassRules
+	// With these flags, release 0.1.0 had this command instead of redirect and restore --plan.
+	for _, name := range []string{"service", "all", "to", "wait", "wait-for", "at", "as-of"} {
+		cmd.Flags().Lookup(name).Hidden = true
+	}
+	return cmd
+}
+
+func (a *app) redirectCmd() *cobra.Command {
+	var f redirectFlags
+	cmd := &cobra.Command{
+		Use:   "redirect {--service SERVICE | --all} --to METRO --reason REASON",
+		Short: "Answer DNS with another metro, without moving any data",
+		Long: `Change DNS answers only: no server is fenced and no database promoted. For
+services with data, use 'pharos failover'. Afterwards Pharos chooses among the
+endpoints of the metro, including its standby sites. Sites that come back later
+do not reclaim the traffic. The command warns if a node of the old metro could
+still start with the old answer, and until when. Needs the role approve.`,
+		Example: `  pharos redirect --all --to far --reason "both sites of the city are lost" --dry-run
+  pharos redirect --service shop --to far --reason "INC-9: fire"`,
+		Args: requireArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), a) },
+	}
+	f.add(a, cmd)
+	return cmd
+}
+
+// redirectFlags are the flags of the order that changes the active metro.
+type redirectFlags struct {
+	order   api.OrderRequest
+	service string
+	all     bool
+}
+
+func (f *redirectFlags) add(a *app, cmd *cobra.Command) {
+	f.order.Kind = policy.KindActiveMetro
+	addOrderFlags(cmd, &f.order)
+	cmd.Flags().StringVar(&f.service, "service", "", "the `service` to redirect")
+	cmd.Flags().BoolVar(&f.all, "all", false, "redirect every service that has endpoints in the metro")
+	cmd.Flags().StringVar((*string)(&f.order.Metro), "to", "", "the `metro` to answer with")
 	cmd.MarkFlagsMutuallyExclusive("service", "all")
 	a.completeFlag(cmd, "service", services)
 	a.completeFlag(cmd, "to", metros)
-	return cmd
+}
+
+func (f *redirectFlags) run(ctx context.Context, a *app) error {
+	f.order.Key = policy.ServiceScope(policy.ServiceID(f.service)).String()
+	switch {
+	case f.all:
+		f.order.Key = policy.AllServices
+	case f.service == "":
+		return usagef("expected --service SERVICE or --all")
+	}
+	if f.order.Metro == "" {
+		return usagef("expected --to METRO")
+	}
+	return a.giveOrder(ctx, f.order)
 }

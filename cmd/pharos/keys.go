@@ -18,7 +18,7 @@ const keyFile = "node.key"
 func (a *app) keyCmd() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "key",
-		Short: "Make and show a node's own key",
+		Short: "Create and show the key with which this node signs its messages",
 		Long: `Each node signs its messages with its own key. The private key stays in the
 node's data folder. The public key is in the configuration of all nodes, under
 nodes. A node without a key creates one at its first start.`,
@@ -86,10 +86,10 @@ func (a *app) identityCmd(cmd *cobra.Command, get func(path string) (ed25519.Pri
 	return cmd
 }
 
-func (a *app) keysCmd() *cobra.Command {
+func (a *app) gossipKeyCmd(sub *cobra.Command) *cobra.Command {
 	return commandGroup(&cobra.Command{
-		Use:   "keys",
-		Short: "Make the keys that encrypt gossip",
+		Use:   "gossip-key",
+		Short: "Create the shared keys that encrypt gossip",
 		Long: `cluster.keys_file has one gossip key per line. A node encrypts with the first
 key and decrypts with all. To replace a key without interruption, take three
 steps, each on every node before the next one starts:
@@ -100,17 +100,17 @@ steps, each on every node before the next one starts:
 
 'pharos reload' refuses a step that another node is not ready for.
 'pharos cluster status' shows the keys of each node.`,
-		Example: `  pharos cluster keys new`,
-	}, a.keysNewCmd())
+		Example: `  pharos cluster gossip-key new`,
+	}, sub)
 }
 
-func (a *app) keysNewCmd() *cobra.Command {
+func (a *app) gossipKeyNewCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "new",
 		Short: "Print a new gossip key for cluster.keys_file",
 		Long: `Prints the key on standard output and its fingerprint on standard error.
 'pharos cluster status' shows the same fingerprint once a node uses the key.`,
-		Example: `  (umask 077; pharos cluster keys new >> /etc/pharos/gossip.keys)`,
+		Example: `  (umask 077; pharos cluster gossip-key new >> /etc/pharos/gossip.keys)`,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			key, fingerprint := node.NewGossipKey()

@@ -47,11 +47,14 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&f.dryRun, "dry-run", "n", false, "check all conditions, change nothing")
 }
 
-const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
-only the display. Needs the role approve. In a plan with approvals, the run
-starts when enough operators have confirmed it with 'pharos plan resume'.
+const longPlan = `PLAN can be a group: all its plans then move, after one confirmation. In a plan
+with approvals, the run starts when enough operators have confirmed it with
+'pharos plan resume'.
 
-PLAN can be a group: all its plans then move, after one confirmation.
+` + longRun
+
+const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
+only the display. Needs the role approve.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
 1 failed, rejected, rolled back or not approved yet · 2 usage error · 3 moved,
@@ -67,7 +70,7 @@ func (a *app) switchoverCmd() *cobra.Command {
 databases, and answer DNS with it. If that takes too long, everything is rolled
 back.
 
-` + longRun,
+` + longPlan,
 		Example: `  pharos switchover to-remote --dry-run
   pharos switchover to-remote --reason "CHG-204: power maintenance"`,
 		Args:              requireArgs("PLAN"),
@@ -79,7 +82,10 @@ back.
 	return cmd
 }
 
-const breakGlassApprovals = "skip the safety `rule` approvals: decide without other operators (role admin)"
+const (
+	breakGlassApprovals = "skip the safety `rule` approvals: decide without other operators (role admin)"
+	breakGlassRules     = "skip a safety `rule`: data-loss accepts a large or unknown loss, approvals decides without other operators (role admin)"
+)
 
 func (a *app) failbackCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Failback}}
@@ -92,7 +98,7 @@ first one of the plan whose databases are replicas in sync.
 With --unplanned, the site that the services leave is not needed. Use it if that
 site is lost, or if the services do not work there after a switchover.
 
-` + longRun,
+` + longPlan,
 		Example: `  pharos failback to-remote --dry-run
   pharos failback to-remote --reason "CHG-204: maintenance is finished"`,
 		Args:              requireArgs("PLAN"),
@@ -101,7 +107,7 @@ site is lost, or if the services do not work there after a switchover.
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&f.Unplanned, "unplanned", false, "the current site is lost or does not work: accept the stated data loss")
-	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, "skip a safety `rule`: data-loss accepts a large or unknown loss, approvals decides without other operators (role admin)")
+	cmd.Flags().StringArrayVar(&f.breakGlass, "break-glass", nil, breakGlassRules)
 	return cmd
 }
 
@@ -206,7 +212,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 			if a.output == "json" {
 				return errors.Join(a.printJSON(run), printedError{exitFailed})
 			}
-			p.linef("%s %s is paused in step %s. Repair the cause, then continue:", run.Kind, id, run.Step)
+			p.linef("%s %s is paused in step %s. Repair the cause, then continue:", run.Verb(), id, run.Step)
 			p.options(run)
 			return printedError{exitFailed}
 		case run.State.Final():
@@ -255,7 +261,7 @@ func (a *app) endRun(run plan.Run) error {
 	case run.State == plan.Partial, run.State == plan.Running:
 		return &partialError{cmp.Or(incompleteSteps(run), run.Problem) + ". Report: pharos plan report " + run.ID}
 	}
-	return fmt.Errorf("%s %s was %s: %s", run.Kind, run.ID, run.State, run.Problem)
+	return fmt.Errorf("%s %s was %s: %s", run.Verb(), run.ID, run.State, run.Problem)
 }
 
 // incompleteSteps describes the steps that were skipped or not completed everywhere.
@@ -538,7 +544,7 @@ asks whether to end the run without the copies that are still missing.`,
 			err = a.followRun(ctx, c, run.ID)
 			if run, found := findRun(ctx, c, run.ID); found == nil && run.State == plan.RolledBack {
 				return a.printResult(run, func(p *page) {
-					p.linef("The %s was rolled back: %s did not move.", run.Kind, run.Objects())
+					p.linef("The %s was rolled back: %s did not move.", run.Verb(), run.Objects())
 				})
 			}
 			return err
@@ -554,7 +560,7 @@ func (a *app) confirmAbort(ctx context.Context, run plan.Run, answers *bufio.Rea
 	if run.Step != plan.StepProtect || run.State.Final() {
 		return nil
 	}
-	a.errPage().linef("%s %s has moved %s to %s, and can't be rolled back.", run.Kind, run.ID, run.Objects(), run.To)
+	a.errPage().linef("%s %s has moved %s to %s, and can't be rolled back.", run.Verb(), run.ID, run.Objects(), run.To)
 	a.errPage().linef("An abort ends it without the missing copies: data without a copy is lost if %s fails.", run.To)
 	if yes, _ := a.ask(ctx, answers, run.ID, false); !yes { // no answer means no
 		return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", run.ID)

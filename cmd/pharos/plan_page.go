@@ -15,7 +15,7 @@ import (
 
 // forecast prints the result of a dry run.
 func (p *page) forecast(f plan.Forecast) {
-	p.linef("%s of %s from %s to %s", words.Capital(string(f.Kind)), f.Name(), words.Join(f.From, ", "), f.To)
+	p.linef("%s of %s %s", words.Capital(f.Verb()), f.Name(), route(f.Request, f.From, f.To))
 	t := newTable("", "STEP", "CONDITION", "NOW", "ACTION")
 	for _, s := range f.Steps {
 		now := cs(green, "yes")
@@ -61,6 +61,14 @@ func (p *page) forecast(f plan.Forecast) {
 	p.linef("%s Nothing was changed.", p.paint(bold, "Dry run."))
 }
 
+// route names the sites of a run.
+func route(q plan.Request, from []policy.SiteID, to policy.SiteID) string {
+	if q.Dataset != "" {
+		return "at " + string(to)
+	}
+	return fmt.Sprintf("from %s to %s", words.Join(from, ", "), to)
+}
+
 // outageForecast describes the expected outage.
 func outageForecast(f plan.Forecast) string {
 	ttl := fmt.Sprintf("up to %s of DNS TTL", api.Duration(f.TTL))
@@ -69,6 +77,8 @@ func outageForecast(f plan.Forecast) string {
 		return blockedForecast(f)
 	case !f.Failed.IsZero():
 		return fmt.Sprintf("Outage so far: %s.", outageText(f.At.Sub(f.Failed)))
+	case f.Dataset != "":
+		return "" // only its users know whether the present data works
 	case f.Kind == plan.Failover, f.Unplanned:
 		return fmt.Sprintf("Outage so far: unknown. An outage lasts until the end of the run, plus %s.", ttl)
 	case f.Outage == 0:
@@ -171,6 +181,8 @@ func (p *page) movedText(run plan.Run) {
 	case !run.Planned() && len(run.Restores) > 0 && !run.Blocked.IsZero(): // no check notices ransomware or a dropped table
 		d = run.Moved.Sub(run.Blocked) + run.Outage.TTL
 		text = newSites(run) + ". Outage since the fence: " + outageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
+	case run.Dataset != "":
+		text = newSites(run) + "."
 	case !run.Planned():
 		text = newSites(run) + ". The start of the outage is unknown."
 	}
@@ -195,6 +207,9 @@ func (p *page) realLosses(run plan.Run) {
 
 // newSites names the sites with which the services were answered after a run.
 func newSites(run plan.Run) string {
+	if run.Dataset != "" {
+		return fmt.Sprintf("%s: restored at %s", run.Dataset, run.To)
+	}
 	var moved []policy.ServiceID
 	var parts []string
 	for _, id := range run.Services {
@@ -279,7 +294,7 @@ func (p *page) run(r plan.Run) {
 }
 
 func (p *page) runSteps(r plan.Run) {
-	p.linef("%s %s from %s to %s: %s", r.Kind, r.ID, words.Join(r.From, ", "), r.To, p.paint(bold, string(r.State)))
+	p.linef("%s %s %s: %s", r.Verb(), r.ID, route(r.Request, r.From, r.To), p.paint(bold, string(r.State)))
 	p.linef("Started %s by %s: %s", localTime(r.Started, time.DateTime), r.Author, r.Reason)
 	if by := r.Approvers(); by != "" {
 		p.linef("Approved by %s", by)

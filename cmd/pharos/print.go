@@ -75,10 +75,15 @@ func (a *app) wrapHelp(root *cobra.Command) {
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		var text strings.Builder
 		cmd.SetOut(&text)
+		rare := hideRareCommands(cmd)
 		help(cmd, args)
 		cmd.SetOut(nil)
 		p, examples := a.page(), strings.Split(cmd.Example, "\n")
-		for line := range strings.Lines(text.String()) {
+		more := ""
+		if len(rare) > 0 {
+			more = "\nMore commands:\n  " + strings.Join(rare, ", ") + "\n"
+		}
+		for line := range strings.Lines(strings.Replace(text.String(), "\nFlags:", more+"\nFlags:", 1)) {
 			if line = strings.TrimSuffix(line, "\n"); slices.Contains(examples, line) {
 				p.verbatimf("%s", safeText(line))
 			} else {
@@ -86,6 +91,16 @@ func (a *app) wrapHelp(root *cobra.Command) {
 			}
 		}
 	})
+}
+
+// hideRareCommands hides the subcommands without a group, if the others have groups. It returns their names.
+func hideRareCommands(cmd *cobra.Command) (names []string) {
+	for _, sub := range cmd.Commands() {
+		if len(cmd.Groups()) > 0 && sub.GroupID == "" && !sub.Hidden {
+			sub.Hidden, names = true, append(names, sub.Name())
+		}
+	}
+	return names
 }
 
 // clearScreen clears a terminal for the next page. JSON is a stream of documents instead.

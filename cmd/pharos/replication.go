@@ -79,7 +79,16 @@ func (a *app) findDataset(ctx context.Context, path, name string) (replication.D
 	if err != nil {
 		return replication.Dataset{}, err
 	}
-	return cfg.Find(name)
+	return datasetOrDatabase(cfg, name)
+}
+
+// datasetOrDatabase returns the dataset with a name, or else the first dataset of the database with that name.
+func datasetOrDatabase(cfg replication.Config, name string) (replication.Dataset, error) {
+	d, err := cfg.Find(name)
+	if i := slices.IndexFunc(cfg.Datasets, func(d replication.Dataset) bool { return d.DatabaseName() == name }); err != nil && i >= 0 && name != "" {
+		return cfg.Find(cfg.Datasets[i].Name)
+	}
+	return d, err
 }
 
 func (a *app) replicationStatusCmd() *cobra.Command {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
@@ -24,48 +26,40 @@ import (
 func (a *app) restoreCmd() *cobra.Command {
 	var path, at, base, clone string
 	var asOf asOfFlag
+	run := runFlags{Request: plan.Request{Kind: plan.Failover}}
 	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
 	cmd := &cobra.Command{
-		Use:   "restore DATASET --to DIR|STORE/FOLDER",
-		Short: "Restore files, a database or a machine from a backup or a copy",
-		Long: `Copy a dataset from one of its targets to a directory, or to a store of the
-configuration. The command reads the copy directly, so only the copy, the
-configuration and the credentials must have survived. Objects that are there
-already are skipped: start an interrupted restore again to continue it. After
-'pharos replication reverse' the targets are those of the new direction.
+		Use:   "restore {DATASET | --plan PLAN} [--at TIME] [--to DIR|STORE/FOLDER]",
+		Short: "Restore files, a database or a machine, in place or to another folder",
+		Long: `Restore the latest backup of a dataset, or its state at the time --at. A database
+can return to any second that 'pharos backup list' shows.
 
-A dataset with recovery points is restored from the latest one, or from the last
-one before --at, to a directory, a file or a block device. A database is restored
-to a new data directory. A dump of MariaDB can also be loaded into an empty
-server: see --dsn-file. A machine is restored to a directory, without libvirt:
-its definition, and a sparse raw image of each disk. --define makes a copy of it
-on the hypervisor of this node instead, with a new UUID and its links down.
+Without --to, the backup replaces the live data. The command names that data and
+the loss, and asks first. It starts a run, for which the fences and approvals of
+the plans apply. The former data is kept beside the restored data. The dataset
+needs a place (datasets.NAME.restore), and you need the role approve. --plan
+restores all datasets of a plan or a group together, at its target.
 
-After an attack, --as-of reads the versions that a bucket had at an earlier time.
-Without --prefix, a directory gets the owner and mode of the source.
-To replace live data instead, run a plan: 'pharos failover PLAN --at TIME'.
+With --to, the command writes only there, and needs no running node. Repeat an
+interrupted restore to continue it. --prefix selects one file or folder. A
+database becomes a new data directory, and a machine a definition with raw disks.
 
-Exit codes: 0 restored · 1 failed · 3 some entries were not restored exactly, or
-were kept (see --overwrite), or the log of a database is incomplete or inexact.`,
-		Example: `  pharos restore photos --to /srv/photos
-  pharos restore photos --from cloud --to city-b/photos/
-  pharos restore photos --to /tmp/check --prefix 2026/12 --config pharos.yaml
+Exit codes: 0 restored · 1 failed or not confirmed · 3 some entries were kept or
+not restored exactly, the log of a database is incomplete, or a step was skipped.`,
+		Example: `  pharos restore shopdb --at 14:05                     # return a database to a time
   pharos restore documents --prefix letters/offer.odt --to /tmp/offer   # one file
-  pharos restore shopdb --at "2 hours ago" --to /var/lib/restored       # a database
+  pharos restore shopdb --at "2 hours ago" --to /var/lib/restored
+  pharos restore photos --from cloud --to city-b/photos/
   pharos restore web-1 --at "2026-12-17 16:00" --define web-1-old
   pharos restore stock --at "2026-12-17 16:00" --dsn-file new.dsn`,
-		Args: requireArgs("DATASET"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, err := a.replicationConfig(cmd.Context(), path)
-			if err != nil {
-				return err
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("plan") {
+				return requireArgs()(cmd, args)
 			}
-			d, err := cfg.Find(args[0])
-			if err != nil {
-				return err
-			}
-			r.Stores = cfg.Stores
-			if r.At, err = parseTime("at", at, time.Now()); err != nil {
+			return requireArgs("DATASET")(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if r.At, err = parseState(cmd, at); err != nil {
 				return err
 			}
 			if r.Base, err = parseTime("base", base, time.Now()); err != nil {
@@ -75,19 +69,39 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 			if err != nil {
 				return err
 			}
+			inPlace, err := restoresInPlace(cmd)
+			if err != nil {
+				return err
+			}
+			if inPlace {
+				run.Dataset, run.At, run.AsOf = strings.Join(args, ""), r.At, versions
+				return a.restoreInPlace(cmd.Context(), run)
+			}
+			cfg, err := a.replicationConfig(cmd.Context(), path)
+			if err != nil {
+				return err
+			}
+			d, err := datasetOrDatabase(cfg, args[0])
+			if err != nil {
+				return err
+			}
+			r.Stores = cfg.Stores
 			if clone != "" {
 				return a.clone(cmd.Context(), cfg, d.AsOf(versions), clone, r.At)
 			}
 			return a.restore(cmd.Context(), d.AsOf(versions), r)
 		},
 	}
+	run.add(cmd)
+	cmd.Flags().StringVar(&run.Plan, "plan", "", "restore all datasets of this `plan`, instead of DATASET")
+	cmd.Flags().StringArrayVar(&run.breakGlass, "break-glass", nil, breakGlassRules)
 	configFlag(cmd, &path)
 	asOf.add(cmd, asOfUsage)
 	cmd.Flags().StringVar(&r.To, "to", "", "`destination`: a directory, or STORE/FOLDER")
 	cmd.Flags().StringVar(&r.DSNFile, "dsn-file", "", "`file` with the address and credentials of an empty MariaDB server")
 	cmd.Flags().StringVar(&r.From, "from", "", "the `store` to read (default: the first target)")
 	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the file or folder at this `path`; for objects, the beginning of their keys")
-	cmd.Flags().StringVar(&at, "at", "", "the state at this `time`, in UTC unless it has an offset (default: the latest)")
+	cmd.Flags().StringVar(&at, "at", "", atUsage)
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
 	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace files and objects that differ, or the content of a block device")
 	cmd.Flags().StringVar(&clone, "define", "", "define a copy of a machine with this `name`, instead of --to")
@@ -95,6 +109,50 @@ were kept (see --overwrite), or the log of a database is incomplete or inexact.`
 		cmd.MarkFlagsMutuallyExclusive("define", flag)
 	}
 	return cmd
+}
+
+// restoresInPlace reports whether the flags name no destination. It rejects flags of the other form: a
+// forgotten --to must not replace a whole dataset instead of copying one file.
+func restoresInPlace(cmd *cobra.Command) (bool, error) {
+	first := func(flags ...string) string {
+		return append(slices.DeleteFunc(flags, func(f string) bool { return !cmd.Flags().Changed(f) }), "")[0]
+	}
+	destination, ofCopy, ofRun := first("to", "dsn-file", "define"), first("prefix", "from", "base", "overwrite", "config"), first("plan", "dry-run", "reason", "break-glass")
+	switch {
+	case destination == "" && cmd.Hidden: // under its former spelling, it never replaced live data
+		return false, nil
+	case destination == "" && ofCopy != "":
+		return false, usagef("--to is missing: --%s needs a directory, or a store and a folder", ofCopy)
+	case destination != "" && ofRun != "":
+		return false, usagef("found --%s and --%s, which is only for a restore in place: leave one of them out", destination, ofRun)
+	}
+	return destination == "", nil
+}
+
+// restoreInPlace starts the run that replaces the live data of a dataset. The run names the time in UTC, and asks.
+func (a *app) restoreInPlace(ctx context.Context, f runFlags) error {
+	if f.Dataset == "" && f.At.IsZero() && f.AsOf.IsZero() {
+		if err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return requireInPlace(ctx, c, f.Plan) }); err != nil {
+			return err
+		}
+	}
+	f.Reason = cmp.Or(f.Reason, "restore of "+cmp.Or(f.Dataset, f.Plan))
+	if _, offset := f.At.Local().Zone(); offset != 0 && !f.At.IsZero() {
+		a.errPage().linef("%s UTC is %s in your time zone.", recovery.FormatTime(f.At), f.At.Local().Format(time.DateTime+" MST"))
+	}
+	return a.startRun(ctx, f)
+}
+
+// requireInPlace returns an error unless a plan, or each plan of a group, restores in place. Without a
+// time, the run of another plan would be a failover.
+func requireInPlace(ctx context.Context, c *api.Client, name string) error {
+	all, err := c.Plans(ctx)
+	for _, p := range all.Plans {
+		if (p.Name == name || p.Group == name) && !p.InPlace() {
+			return usagef("plan %s moves its services to %s: add --at, or see pharos failover %s --dry-run", p.Name, p.To, name)
+		}
+	}
+	return err
 }
 
 // clone defines a copy of a machine, and shows the progress and the result.

@@ -15,7 +15,7 @@ func (a *app) returnCmd() *cobra.Command {
 		Short: "Return services to endpoints that are healthy again",
 		Long: `Use this when endpoints have recovered but the return policy still keeps them out
 of service. With --all, every service with such an endpoint returns. Services
-stay inside their active metro: use 'pharos failover' to change it.
+stay inside their active metro: use 'pharos failover' or 'redirect' to leave it.
 
 The datasets that a service needs are first copied to the site, and the command
 waits for that. --break-glass copy skips the copy.`,

@@ -45,7 +45,7 @@ func (a *app) execute(ctx context.Context, args []string) int {
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "pharos",
-		Short: "Keep business domains pointed at a data center that works",
+		Short: "Disaster recovery for your own data centers",
 		Long: `Pharos checks the load balancers of several sites and answers DNS for business
 domains with the address of a healthy one. It also fails databases over within a
 metro, and makes backups of files, databases and machines. Manual orders always
@@ -61,10 +61,11 @@ use -o json.
 Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially applied
 (for example, an order that one of the nodes has not stored yet).`,
 		Example: `  pharos demo                                   # three sites on this machine, no root
-  pharos status --watch
-  pharos explain www.shop.example
-  pharos backup list shopdb
-  pharos override set www.shop.example --site city-b --reason "INC-7: disks" --dry-run`,
+  pharos status
+  pharos failover to-remote --dry-run
+  pharos backup list
+  pharos restore shopdb --at "2 hours ago"      # return a database to a time
+  pharos restore documents --prefix letters/offer.odt --to /tmp/offer   # one file`,
 		Version:       versionText(buildVersion()),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -85,24 +86,22 @@ Exit codes: 0 done · 1 failed or rejected · 2 usage error · 3 partially appli
 	root.MarkFlagsMutuallyExclusive("node", "server")
 	root.MarkFlagsMutuallyExclusive("node", "socket")
 
-	root.AddGroup(
-		&cobra.Group{ID: "inspect", Title: "Inspect:"},
-		&cobra.Group{ID: "order", Title: "Give orders:"},
-		&cobra.Group{ID: "backup", Title: "Back up and restore:"},
-		&cobra.Group{ID: "run", Title: "Run a node:"},
-	)
-	add := func(group string, cmds ...*cobra.Command) {
+	add := func(title string, cmds ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, c := range cmds {
-			c.GroupID = group
+			c.GroupID = title
 			root.AddCommand(c)
 		}
 	}
-	add("inspect", a.statusCmd(), a.dashboardCmd(), a.explainCmd(), a.alarmCmd(), a.auditCmd(), a.zoneCmd(), a.replicationCmd(), a.linksCmd(), a.withPairRuns(a.databasesCmd()), a.bgpCmd(), a.versionCmd())
-	add("order", a.overrideCmd(), a.drainCmd(), a.undrainCmd(), a.returnCmd(), a.gateCmd(), a.siteCmd(), a.failoverCmd(), a.switchoverCmd(), a.failbackCmd(), a.planCmd(), a.drillCmd())
-	add("backup", a.backupCmd(), a.restoreCmd())
-	add("run", a.serveCmd(), a.checkCmd(), a.doctorCmd(), a.systemdCmd(), a.schemaCmd(), a.reloadCmd(), a.clusterCmd(), a.demoCmd(), a.completionCmd())
+	add("Inspect", a.statusCmd(), a.dashboardCmd(), a.alarmCmd(), a.withPairRuns(a.databasesCmd()), a.explainCmd())
+	add("Move services", a.failoverCmd(), a.switchoverCmd(), a.failbackCmd(), a.planCmd(), a.drainCmd(), a.undrainCmd(), a.overrideCmd())
+	add("Back up and restore", a.backupCmd(), a.restoreCmd(), a.drillCmd())
+	add("Set up", a.demoCmd(), a.clusterCmd(), a.checkCmd(), a.serveCmd(), a.doctorCmd(), a.reloadCmd())
+	// The first page of the help only names the commands without a group.
+	root.AddCommand(a.auditCmd(), a.bgpCmd(), a.completionCmd(), a.gateCmd(), a.linksCmd(), a.redirectCmd(), a.replicationCmd(), a.returnCmd(),
+		a.schemaCmd(), a.siteCmd(), a.systemdCmd(), a.versionCmd(), a.zoneCmd())
 	commandGroup(root)
-	root.SetHelpCommandGroupID("run")
+	root.SetHelpCommandGroupID("Set up")
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if a.output != "text" && a.output != "json" && (a.output != "html" || cmd.Annotations[printsHTML] == "") {

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 )
 
 // localTime formats a time in the local zone, with its offset unless that is zero. So a time without an offset is in UTC
@@ -15,10 +17,23 @@ func localTime(t time.Time, layout string) string {
 
 var relativeTime = regexp.MustCompile(`^(\d{1,4}) ?([smhdw]|(?:second|minute|hour|day|week)s?) ago$`)
 
-// parseTime reads the time of a flag in any form that Pharos prints. It is zero if the flag is empty or "latest".
+const atUsage = "the state at this `time`: latest, \"2 hours ago\", or 14:05 in UTC unless it has an offset"
+
+// parseState reads the flag --at of a command for which it selects a backup. It is zero for the latest backup.
+func parseState(cmd *cobra.Command, text string) (time.Time, error) {
+	switch {
+	case text == "latest":
+		return time.Time{}, nil
+	case text == "" && cmd.Flags().Changed("at"): // an unset variable must not mean the latest state
+		return time.Time{}, usagef(`--at needs a time, such as "2026-12-17 09:55", or latest`)
+	}
+	return parseTime("at", text, time.Now())
+}
+
+// parseTime reads the time of a flag in any form that Pharos prints. It is zero if the flag is empty.
 // A time of day without a date is its last occurrence. "2 hours ago" and "90m ago" count from now.
 func parseTime(flag, text string, now time.Time) (time.Time, error) {
-	if text == "" || text == "latest" {
+	if text == "" {
 		return time.Time{}, nil
 	}
 	if m := relativeTime.FindStringSubmatch(text); m != nil {

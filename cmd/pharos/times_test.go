@@ -37,11 +37,14 @@ func TestParseTime(t *testing.T) {
 func TestRelativeTimes(t *testing.T) {
 	now := time.Date(2026, 12, 17, 16, 0, 0, 0, time.UTC)
 	for text, want := range map[string]time.Time{
-		"latest": {}, "2 hours ago": now.Add(-2 * time.Hour), "90m ago": now.Add(-90 * time.Minute), "1 week ago": now.AddDate(0, 0, -7),
+		"2 hours ago": now.Add(-2 * time.Hour), "90m ago": now.Add(-90 * time.Minute), "1 week ago": now.AddDate(0, 0, -7),
 	} {
 		if at, err := parseTime("at", text, now); err != nil || !at.Equal(want) {
 			t.Errorf("%s: found %v, %v, expected %v", text, at, err, want)
 		}
+	}
+	if at, err := parseTime("as-of", "latest", now); err == nil {
+		t.Errorf("found %v for latest, expected an error: only a flag that selects a backup has that value", at)
 	}
 	if at, err := parseTime("at", "2 months ago", now); err == nil {
 		t.Errorf("found %v for months, expected an error", at)

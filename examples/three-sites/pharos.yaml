@@ -46,7 +46,7 @@ links:
 
 cluster:
   name: prod
-  # The same keys on all nodes: create them once with (umask 077; pharos cluster keys new > gossip.keys),
+  # The same keys on all nodes: create them once with (umask 077; pharos cluster gossip-key new > gossip.keys),
   # and copy the file.
   keys_file: /etc/pharos/gossip.keys
   rejoin_after: 10m            # a node that was down for longer waits for peers before it answers

@@ -26,7 +26,7 @@ install -D -m 644 -t /etc/pharos example.com.zone
 sh postinstall configure
 
 cd /etc/pharos
-pharos cluster keys new | install -m 640 -g pharos /dev/stdin gossip.keys
+pharos cluster gossip-key new | install -m 640 -g pharos /dev/stdin gossip.keys
 echo $KEY | install -m 640 -g pharos /dev/stdin recovery.key
 cat >pharos.yaml <<END
 sites: {a: {metro: a}}

@@ -46,14 +46,14 @@ func (h handlers) registerGroups(api huma.API) {
 	register(api, long(newOperation(Operate, http.MethodPost, "/v1/groups/{group}/dry-run", "group-dry-run",
 		"Check all conditions for the plans of a group", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.GroupForecast, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Group, "", "", caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Site, in.Body.Author = in.Group, "", "", "", caller.Author
 			return h.backend.DryRunGroup(ctx, in.Body)
 		})
 
 	register(api, long(newOperation(Approve, http.MethodPost, "/v1/groups/{group}/runs", "group-start",
 		"Start a run for each plan of a group", "The runs are listed like others, with the field group. They wait for a confirmation.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.GroupRun, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Group, "", "", caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Site, in.Body.Author = in.Group, "", "", "", caller.Author
 			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {
 				return plan.GroupRun{}, err
 			}

@@ -37,14 +37,14 @@ func (h handlers) registerPlans(api huma.API) {
 	register(api, long(newOperation(Operate, http.MethodPost, "/v1/plans/{plan}/dry-run", "plan-dry-run",
 		"Check all conditions of a run", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Site, in.Body.Author = in.Plan, "", "", "", caller.Author
 			return h.backend.DryRunPlan(ctx, in.Body)
 		})
 
 	register(api, long(newOperation(Approve, http.MethodPost, "/v1/plans/{plan}/runs", "plan-start",
 		"Start a run", "Stores the run. A node with the role plan at the new site executes it.", http.StatusNotFound, http.StatusConflict)),
 		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Site, in.Body.Author = in.Plan, "", "", caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Site, in.Body.Author = in.Plan, "", "", "", caller.Author
 			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {
 				return plan.Run{}, err
 			}
@@ -53,6 +53,7 @@ func (h handlers) registerPlans(api huma.API) {
 
 	h.registerGroups(api)
 	h.registerPairRuns(api)
+	h.registerRestores(api)
 	h.registerReports(api)
 	h.registerDrills(api)
 
@@ -79,20 +80,48 @@ func (h handlers) registerPairRuns(api huma.API) {
 	register(api, newOperation(Operate, http.MethodPost, "/v1/databases/{database}/dry-run", "database-dry-run",
 		"Check all conditions of a switchover or failover within the pair of a database", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Author = "", in.Database, caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Author = "", in.Database, "", caller.Author
 			return h.backend.DryRunPlan(ctx, in.Body)
 		})
 
 	register(api, newOperation(Approve, http.MethodPost, "/v1/databases/{database}/runs", "database-start",
 		"Start a switchover or failover within the pair of a database", "Stores the run, which is listed and changed like that of a plan.", http.StatusNotFound, http.StatusConflict),
 		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
-			in.Body.Plan, in.Body.Database, in.Body.Author = "", in.Database, caller.Author
+			in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Author = "", in.Database, "", caller.Author
 			return h.backend.StartPlan(ctx, in.Body)
 		})
 }
 
-// objectPath returns the path of the plan or the database of a request.
+func (h handlers) registerRestores(api huma.API) {
+	type request struct {
+		Dataset string `path:"dataset" minLength:"1" maxLength:"63" example:"orders"`
+		Body    plan.Request
+	}
+	restore := func(in *request, caller Caller) plan.Request {
+		in.Body.Plan, in.Body.Database, in.Body.Dataset, in.Body.Author = "", "", in.Dataset, caller.Author
+		return in.Body
+	}
+	register(api, long(newOperation(Operate, http.MethodPost, "/v1/restores/{dataset}/dry-run", "restore-dry-run",
+		"Check all conditions of a restore in place", "Changes nothing. Only nodes with the role plan can check.", http.StatusNotFound, http.StatusConflict)),
+		func(ctx context.Context, caller Caller, in *request) (plan.Forecast, error) {
+			return h.backend.DryRunPlan(ctx, restore(in, caller))
+		})
+
+	register(api, long(newOperation(Approve, http.MethodPost, "/v1/restores/{dataset}/runs", "restore-start",
+		"Start a restore in place", "Stores the run, which is listed and changed like that of a plan. Its kind is failover.", http.StatusNotFound, http.StatusConflict)),
+		func(ctx context.Context, caller Caller, in *request) (plan.Run, error) {
+			if err := caller.mayBypassApprovals(in.Body.SkipApprovals); err != nil {
+				return plan.Run{}, err
+			}
+			return h.backend.StartPlan(ctx, restore(in, caller))
+		})
+}
+
+// objectPath returns the path of the plan, the database or the dataset of a request.
 func objectPath(r plan.Request) string {
+	if r.Dataset != "" {
+		return "/v1/restores/" + url.PathEscape(r.Dataset)
+	}
 	if r.Database != "" {
 		return "/v1/databases/" + url.PathEscape(r.Database)
 	}

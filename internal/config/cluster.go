@@ -45,7 +45,7 @@ func (r *settingsReader) warnCluster(root *yamlNode) {
 		return
 	}
 	if r.s.Cluster.KeysFile == "" {
-		r.warnf(root.get("nodes"), "cluster.keys_file is missing: the nodes can't communicate and see each other as unreachable (create the file with 'pharos cluster keys new')")
+		r.warnf(root.get("nodes"), "cluster.keys_file is missing: the nodes can't communicate and see each other as unreachable (create the file with 'pharos cluster gossip-key new')")
 		return
 	}
 	for _, m := range r.s.Nodes {

@@ -281,6 +281,7 @@ func (r *settingsReader) setPlans(root *yamlNode) {
 	for i := range c.Plans {
 		r.planApprovals(root, &c.Plans[i])
 	}
+	r.setImpliedPlans()
 }
 
 // planApprovals sets the digest of a plan with approvals, and rejects other plans that would bypass them.

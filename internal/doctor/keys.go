@@ -32,7 +32,7 @@ func (d *doctor) keys() {
 	if s.Gossips() {
 		d.start("gossip keys", func(context.Context) Finding {
 			if err := cluster.CheckKeysFile(s.Cluster.KeysFile); err != nil {
-				return unusableSecret(err, s.Cluster.KeysFile, "write the output of pharos cluster keys new into it")
+				return unusableSecret(err, s.Cluster.KeysFile, "write the output of pharos cluster gossip-key new into it")
 			}
 			return passed("%s is valid and private", s.Cluster.KeysFile)
 		})

@@ -55,7 +55,7 @@ func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) 
 	}
 	run, err := n.plans.Start(ctx, q)
 	if err == nil {
-		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Name() + " (" + run.ID + ")", Why: auditReason(q.Reason, run.SkipApprovals)})
+		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: run.Verb() + " " + run.Name() + " (" + run.ID + ")", Why: auditReason(q.Reason, run.SkipApprovals)})
 	}
 	return run, planError(err)
 }

@@ -61,7 +61,7 @@ var wordings = map[policy.Kind]func(o policy.Order) Wording{
 	policy.KindActiveMetro: func(o policy.Order) Wording {
 		flag, text := scopeWords(o.Key)
 		metro := string(o.Metro)
-		return Wording{"Fail over " + object(o.Key) + " to " + metro, "failover " + flag + " --to " + metro, text + " failed over to metro " + metro}
+		return Wording{"Fail over " + object(o.Key) + " to " + metro, "redirect " + flag + " --to " + metro, text + " failed over to metro " + metro}
 	},
 	policy.KindRejoin: func(o policy.Order) Wording {
 		return Wording{Command: "cluster rejoin --alone", Done: "wait for peers on " + o.Key + " ended"}

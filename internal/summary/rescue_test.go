@@ -16,11 +16,11 @@ func TestFailoverOfSomeServices(t *testing.T) {
 		change        func(list []policy.ServiceStatus)
 		command, text string
 	}{
-		{"no standby", noStandby, `pharos failover --all --to far --reason "…"`, stays},
+		{"no standby", noStandby, `pharos redirect --all --to far --reason "…"`, stays},
 		{"standby is down", func(list []policy.ServiceStatus) {
 			standby := &list[0].Endpoints[2]
 			standby.Health, standby.Targets = policy.Down, list[0].Endpoints[0].Targets
-		}, `pharos failover --service s001 --to far --reason "…"`, stays + " The command is for s001 alone."},
+		}, `pharos redirect --service s001 --to far --reason "…"`, stays + " The command is for s001 alone."},
 		{"s001 needs no failover", func(list []policy.ServiceStatus) {
 			noStandby(list)
 			list[1].Endpoints[1] = threeSites(2).Services[1].Endpoints[1]

@@ -143,7 +143,7 @@ func TestBothSitesLost(t *testing.T) {
 		cutOff(&st, site)
 	}
 	s := New(st, nil)
-	if s.Verdict.Title != "All 18 services are unreachable" || s.Verdict.Command != `pharos failover --all --to far --reason "…"` || s.Verdict.Check == "" {
+	if s.Verdict.Title != "All 18 services are unreachable" || s.Verdict.Command != `pharos redirect --all --to far --reason "…"` || s.Verdict.Check == "" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 	if text := s.Problems[0].Items[0].Text; text != "city-a is down: no answer (seen from remote); city-b is down: no answer (seen from remote)" {
@@ -161,7 +161,7 @@ func TestBothSitesLost(t *testing.T) {
 		lost.Sites[i].Lost, lost.Sites[i].Voting = true, false
 	}
 	s = New(lost, nil)
-	if s.Verdict.Level != policy.Critical || s.Verdict.Command != `pharos failover --all --to far --reason "…"` {
+	if s.Verdict.Level != policy.Critical || s.Verdict.Command != `pharos redirect --all --to far --reason "…"` {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 
@@ -396,7 +396,7 @@ func TestLeastChangeFirst(t *testing.T) {
 		"pharos undrain site/city-b":              func(st *policy.Status) { st.Drains = []policy.DrainStatus{{Key: "site/city-b", Author: "ann"}} },
 		"pharos override clear --service s000":    func(st *policy.Status) { st.Services[0].Names[0].Override = "service/s000" },
 		"pharos override set --all --site city-b": func(st *policy.Status) { st.HasQuorum = false },
-		"pharos failover --all --to far":          func(st *policy.Status) { fail(st, "city-b", "connection refused") },
+		"pharos redirect --all --to far":          func(st *policy.Status) { fail(st, "city-b", "connection refused") },
 	} {
 		st := threeSites(1)
 		fail(&st, "city-a", "connection refused")
@@ -427,7 +427,7 @@ func TestFailBackToProduction(t *testing.T) {
 	}
 	answerWith(&st, 2)
 	p := New(st, nil).Problems
-	if len(p) != 1 || p[0].Command != `pharos failover --all --to city --reason "…"` || !p[0].Since.Equal(noon.Add(-time.Hour)) {
+	if len(p) != 1 || p[0].Command != `pharos redirect --all --to city --reason "…"` || !p[0].Since.Equal(noon.Add(-time.Hour)) {
 		t.Errorf("problems %+v", p)
 	}
 	for name, change := range map[string]func(){
@@ -541,7 +541,7 @@ func TestCommand(t *testing.T) {
 
 // TestHealthyServicesStay checks that the advice for two services that are down moves none of the others.
 func TestHealthyServicesStay(t *testing.T) {
-	for want, quorum := range map[string]bool{`pharos failover --service s000 --to far --reason "…"`: true, `pharos override set --service s000 --site city-b --reason "…"`: false} {
+	for want, quorum := range map[string]bool{`pharos redirect --service s000 --to far --reason "…"`: true, `pharos override set --service s000 --site city-b --reason "…"`: false} {
 		st := threeSites(18)
 		st.HasQuorum = quorum
 		for _, svc := range st.Services[:2] {

@@ -15,7 +15,7 @@ pharos_units: "{{ dict(pharos_node_names | zip(['pharos', 'pharos-replicate'])) 
 pharos_new_ssh_key: cd $(mktemp -d) && ssh-keygen -q -t ed25519 -N '' -C pharos -f key && cat key && rm -r $PWD
 pharos_generated:
   - name: "{{ pharos_settings.cluster.keys_file | default('') }}"
-    command: pharos cluster keys new
+    command: pharos cluster gossip-key new
   - name: "{{ pharos_settings.encryption.key_file | default('') }}"
     command: age-keygen
   - name: "{{ 'rebuild.key' if pharos_engines else '' }}"
