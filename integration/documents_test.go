@@ -16,7 +16,7 @@ var (
 	notInAnchor = regexp.MustCompile(`[^\pL\pN _-]`)
 	// Markdown links, and images in HTML.
 	pageLink = regexp.MustCompile(`(?:\]\(|src=")([^)"\s]+)`)
-	// Code and messages name pages from the root: docs/bgp.md#bfd, or 'BFD' in docs/bgp.md.
+	// Code and messages name pages from the root: docs/bgp.md#setup, or 'Setup' in docs/bgp.md.
 	pageMention = regexp.MustCompile(`(?:'([A-Z][^'\n]*)' in )?\b(docs/[\w/-]+\.md)(#[\w-]+)?`)
 )
 

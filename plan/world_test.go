@@ -169,10 +169,10 @@ func (w *world) logf(format string, args ...any) {
 
 func (w *world) violate(format string, args ...any) {
 	if w.promotedAlone && w.undoneByNext {
-		return // the limit in docs/plans.md: a failover needs no quorum, so both owners decide
+		return // the limit in docs/reference/plans.md: a failover needs no quorum, so both owners decide
 	}
 	if w.revertedLate {
-		return // the gap in docs/failover.md: that primary takes the position of the replica for a confirmation
+		return // the gap in docs/reference/failover.md: that primary takes the position of the replica for a confirmation
 	}
 	if len(w.violations) == 0 { // the others are its consequences
 		w.violations = append(w.violations, fmt.Sprintf(format, args...))

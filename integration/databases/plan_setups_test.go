@@ -9,7 +9,7 @@ import (
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
-// These scenarios prove the table of setups in docs/databases.md.
+// These scenarios prove the table of setups in docs/reference/databases.md.
 
 // dryRun waits until the dry run of a switchover has all texts, and passes or fails as expected.
 func (c *cluster) dryRun(passes bool, texts ...string) {

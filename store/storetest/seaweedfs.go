@@ -16,7 +16,8 @@ import (
 	"github.com/scloudstack/pharos/integration/testkit"
 )
 
-// IsSeaweedFS reports whether the S3 server is SeaweedFS. docs/replication.md lists its differences.
+// IsSeaweedFS reports whether the S3 server is SeaweedFS.
+// docs/reference/replication.md lists its differences.
 func IsSeaweedFS() bool { return os.Getenv("PHAROS_S3") == "seaweedfs" }
 
 // seaweedFS returns the command that runs all parts of SeaweedFS in one process, without TLS.

@@ -227,5 +227,6 @@ func (s *Server) Settings(t testing.TB, word string) store.S3 {
 	return store.S3{Endpoint: s.URL, Bucket: name, CredentialsFile: s.CredentialsFile, CAFile: s.CAFile, VirtualHost: s.CAFile != ""}
 }
 
-// IsMinIO reports whether the S3 server is MinIO. docs/replication.md lists its differences.
+// IsMinIO reports whether the S3 server is MinIO.
+// docs/reference/replication.md lists its differences.
 func IsMinIO() bool { return os.Getenv("PHAROS_S3") == "minio" }
