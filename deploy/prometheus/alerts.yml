@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: "The host of node {{ $labels.node }} lacks a listen address, so the node does not answer there."
           command: "pharos alarm list"
-          runbook_url: https://github.com/scloudstack/pharos/blob/main/docs/cloud.md
+          runbook_url: https://github.com/scloudstack/pharos/blob/main/docs/operations.md#listen-addresses
 
       - alert: PharosSiteMissing
         expr: site:pharos_site_missing:trusted + on (cluster) group_left () max by (cluster) (pharos_quorum_margin)
