@@ -14,7 +14,7 @@ export PATTERN := $(value ONLY)
 unexport ONLY
 RUNNER := go run -ldflags=-w ./integration/runner -only "$$PATTERN" -seed $(or $(SEED),$(PHAROS_SEED),0)
 
-.PHONY: help run build quick test check test-system test-all soak soak-status bench lab shop packages test-packages audit clean peers
+.PHONY: help run build quick test check test-system test-all soak soak-status bench lab shop packages test-packages docs audit clean peers
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F '|' '{ printf "make %-14s %s\n", $$1, $$2 }'
@@ -68,6 +68,9 @@ packages: ## the files of a release, in dist
 
 test-packages: packages peers ## install, upgrade and remove the packages in a fresh Debian; as root
 	@$(RUNNER) test-packages
+
+docs: ## the documents as a site in .cache/site, with a check of all links; needs mkdocs and mkdocs-material
+	PYTHONDONTWRITEBYTECODE=1 mkdocs build --strict
 
 # -version prints the date of the database only if it can be read.
 VULNCHECK := go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -db $(VULNDB)

@@ -34,7 +34,7 @@ func sources(t *testing.T) map[string]string {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && slices.Contains([]string{".git", "bin", "dist", "_artifacts"}, d.Name()):
+		case d.IsDir() && slices.Contains([]string{".git", ".cache", "bin", "dist", "_artifacts"}, d.Name()):
 			return fs.SkipDir
 		case d.IsDir() || !slices.Contains(kinds, path.Ext(name)):
 			return nil
