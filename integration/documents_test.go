@@ -90,10 +90,15 @@ func TestDocumentsHaveNoBrokenLinks(t *testing.T) {
 
 func TestDocumentsAreInTheirIndex(t *testing.T) {
 	all := sources(t)
-	for _, index := range []string{"docs/README.md", "docs/runbooks/README.md"} {
+	indexes := map[string]string{
+		"docs":           "docs/README.md",
+		"docs/reference": "docs/README.md",
+		"docs/runbooks":  "docs/runbooks/README.md",
+	}
+	for folder, index := range indexes {
 		listed := append(links(index, all[index]), index)
 		for name := range all {
-			if path.Dir(name) == path.Dir(index) && path.Ext(name) == ".md" && !slices.Contains(listed, name) {
+			if path.Dir(name) == folder && path.Ext(name) == ".md" && !slices.Contains(listed, name) {
 				t.Errorf("%s has no link to %s", index, name)
 			}
 		}
