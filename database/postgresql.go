@@ -141,11 +141,15 @@ func (s *pgSession) fault(err error) Fault {
 
 // pgState reads the positions. A replica writes its timeline to the control file only from time to time, and the WAL
 // receiver exists only while it is connected, so the highest of both applies.
+//
+// A replica that replays a switch of the segment, as in a base backup, jumps to the end of that segment while the primary
+// may still be writing its padding. Until the padding has arrived, only the received position counts. Otherwise the
+// replica would seem to be ahead, and the voters would fence the primary.
 const pgState = `
 SELECT recovery, pg_has_role('pg_read_all_stats', 'usage') AS privileged,
   CASE WHEN recovery THEN greatest(w.received_tli, c.timeline_id, r.min_recovery_end_timeline) END AS timeline,
-  CASE WHEN recovery THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) END AS received,
-  CASE WHEN recovery THEN pg_last_wal_replay_lsn() END AS applied,
+  CASE WHEN recovery THEN greatest(s.flushed, p.replayed) END AS received,
+  CASE WHEN recovery THEN p.replayed END AS applied,
   CASE WHEN recovery THEN pg_is_wal_replay_paused() END AS paused,
   w.status, w.conninfo, current_setting('cluster_name') AS cluster,
   NOT ` + PostgreSQLWritable + ` OR ` + pgReadOnly + ` AS closed,
@@ -153,8 +157,11 @@ SELECT recovery, pg_has_role('pg_read_all_stats', 'usage') AS privileged,
   CASE WHEN NOT recovery THEN pg_current_wal_flush_lsn() END AS written,
   CASE WHEN current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') IN ('off', 'local') THEN '0'
     ELSE coalesce(substring(current_setting('synchronous_standby_names') FROM '^\s*(?:[A-Za-z]+\s*)?(\d+)\s*\('), '1') END AS required
-FROM (SELECT pg_is_in_recovery() AS recovery) s CROSS JOIN pg_control_checkpoint() c CROSS JOIN pg_control_recovery() r
-  LEFT JOIN pg_stat_wal_receiver w ON true`
+FROM (SELECT pg_is_in_recovery() AS recovery, pg_last_wal_replay_lsn() AS replay, pg_last_wal_receive_lsn() AS flushed,
+    pg_size_bytes(current_setting('wal_segment_size')) AS size OFFSET 0) s
+  CROSS JOIN pg_control_checkpoint() c CROSS JOIN pg_control_recovery() r LEFT JOIN pg_stat_wal_receiver w ON true
+  CROSS JOIN LATERAL (SELECT CASE WHEN w.status = 'streaming' AND w.receive_start_lsn < s.replay AND (s.replay - '0/0'::pg_lsn) % s.size = 0
+    AND s.replay - s.flushed BETWEEN 1 AND s.size - 1 THEN s.flushed ELSE s.replay END AS replayed) p`
 
 // pgReadOnly is true if the configuration of the server makes the transactions of all databases and roles read-only.
 const pgReadOnly = `CASE WHEN current_setting('default_transaction_read_only') = 'off' THEN false ELSE
