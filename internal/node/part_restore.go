@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"os"
 	"slices"
 	"time"
 
@@ -38,7 +39,7 @@ func (n *Node) restorePart(b *builder) (part, error) {
 	}
 	if b.settings.Node.Roles.Replicate {
 		p.run, p.stopWithin = n.restore, stopWithin
-		p.capabilities = restoreCapabilities(b.settings.Replication)
+		p.capabilities = restoreCapabilities(b.settings.Replication, os.Geteuid() == 0)
 		p.report = func() any { return restorer.Pack(r.Status()) }
 		p.alarms = func() []policy.AlarmStatus { return restorer.Alarms(r.Status()) }
 		p.metrics = func(out scrape) { restoreMetrics(r.Status(), out) }
@@ -46,14 +47,19 @@ func (n *Node) restorePart(b *builder) (part, error) {
 	return n.supervised(p), nil
 }
 
-// restoreCapabilities returns OwnerCapabilities if the node has a place for files.
-func restoreCapabilities(c replication.Config) []cap.Value {
+// restoreCapabilities returns OwnerCapabilities if the node has a place for files. For a database, root also needs to
+// start and end a server as the owner of the data directory. Any other user must be that owner.
+func restoreCapabilities(c replication.Config, root bool) (need []cap.Value) {
 	for _, d := range c.Datasets {
-		if at, there := d.PlaceAt(c.Site); there && at.Node == c.Node && d.Points.Database == nil && d.Machine() == nil {
-			return OwnerCapabilities
+		switch at, there := d.PlaceAt(c.Site); {
+		case !there || at.Node != c.Node || d.Machine() != nil:
+		case d.DatabaseName() == "":
+			need = OwnerCapabilities
+		case root:
+			return slices.Concat(OwnerCapabilities, []cap.Value{cap.SETUID, cap.SETGID, cap.KILL})
 		}
 	}
-	return nil
+	return need
 }
 
 // restore runs the restorer, and passes it the tasks of the runs, until ctx ends.
