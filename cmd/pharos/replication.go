@@ -52,7 +52,14 @@ func (a *app) loadSettings(ctx context.Context, path string) (_ *config.Settings
 			return nil, "", fmt.Errorf("%w\nWithout a running node, name the configuration with --config FILE", err)
 		}
 	}
-	s, _, err := config.Load(path, config.Options{Node: a.node, DataDir: a.dataDir, AnyNode: true, Getenv: a.getenv})
+	dir := a.dataDir
+	if given, _ := a.dataFolder(); len(nodesIn(given)) > 0 { // as in a demo, the key is in the folder of each node
+		var err error
+		if dir, err = a.nodeFolder(); err != nil {
+			return nil, "", err
+		}
+	}
+	s, _, err := config.Load(path, config.Options{Node: a.node, DataDir: dir, AnyNode: true, Getenv: a.getenv})
 	return s, running, err
 }
 
