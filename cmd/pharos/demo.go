@@ -26,7 +26,8 @@ load balancer, and a server of the database shopdb if PostgreSQL is installed:
 
 The cluster steers www.shop.example. With the database, a customer keeps ordering
 there, and the commands below wait for their effect. A cut link stops no copies
-of files.
+of files. shopdb is backed up to the site remote: try 'pharos backup list',
+'pharos drill to-remote', and 'pharos restore' after drop-table.
 
 Use the other commands with --data-dir, and with --node for a node other than
 edge-a. A node that dies is restarted. Ctrl-C ends the demo; the next one
@@ -37,6 +38,7 @@ continues with the same configuration and state.`,
   pharos demo kill city-a        # the whole site is gone; undo: revive
   pharos demo cut dwdm           # a link fails; undo: reconnect
   pharos demo isolate remote     # all links of a site fail; undo: reconnect
+  pharos demo drop-table         # the orders are gone; undo: pharos restore
   pharos demo orders             # count the customer's orders in the database`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.runDemo(cmd, &d) },
@@ -56,15 +58,25 @@ continues with the same configuration and state.`,
 			Example: "  pharos demo orders", Args: cobra.NoArgs, RunE: a.tellDemo,
 		},
 		&cobra.Command{
+			Use: "drop-table", Short: "Drop the table of the orders, and show how to restore it",
+			Example: "  pharos demo drop-table", Args: cobra.NoArgs, RunE: a.tellDemo,
+		},
+		&cobra.Command{
 			Use: "shop ADDRESS", Short: "Serve the working directory; the drill of the demo runs this",
 			Example: "  pharos demo shop 127.0.3.1:8080", Hidden: true, Args: requireArgs("ADDRESS"),
 			RunE: func(cmd *cobra.Command, args []string) error { return demo.ServeDrill(cmd.Context(), args[0]) },
 		},
 		&cobra.Command{
-			Use: "rebuild SITE PRIMARY", Short: "Rebuild a database server; the nodes of the demo run this",
-			Example: "  pharos demo rebuild city-a 127.0.2.20:5432", Hidden: true, Args: requireArgs("SITE", "PRIMARY"), RunE: a.tellDemo,
+			Use: "rebuild -- SITE [--full] PRIMARY", Short: "Rebuild a database server; the nodes of the demo run this",
+			Example: "  pharos demo rebuild city-a 127.0.2.20:5432", Hidden: true, Args: cobra.RangeArgs(2, 3), RunE: a.tellDemo,
 		},
 	)
+	for _, verb := range []string{"stop-database", "start-database"} {
+		cmd.AddCommand(&cobra.Command{
+			Use: verb + " SITE", Short: "Control a database server; the nodes of the demo run this for a restore",
+			Example: "  pharos demo " + verb + " city-a", Hidden: true, Args: requireArgs("SITE"), RunE: a.tellDemo,
+		})
+	}
 	return cmd
 }
 

@@ -29,10 +29,17 @@ func (d *Demo) prepareDatabase(ctx context.Context) error {
 	if !d.NoDatabase {
 		d.lacks = err
 	}
+	change := ""
 	if without != (saved.Bin == "") && len(d.state.Written) > 0 {
-		if err := d.startOver(); err != nil {
+		change = "this demo and the last one differ in having a database"
+	} else if saved.Bin != "" && !saved.Backups {
+		change = "the database of the last demo can't be backed up"
+	}
+	if change != "" {
+		if err := d.startOver(change); err != nil {
 			return err
 		}
+		saved = databaseState{}
 	}
 	if without {
 		return nil
@@ -63,13 +70,12 @@ func (d *Demo) newDatabase(in installation) (databaseState, error) {
 	}
 	port, err := freePort()
 	stores, storesErr := freePort()
-	return databaseState{Bin: in.bin, Port: uint16(port), Stores: uint16(stores), Password: rand.Text()}, errors.Join(err, storesErr, in.makeFolder(link))
+	return databaseState{Bin: in.bin, Port: uint16(port), Stores: uint16(stores), Password: rand.Text(), Backups: true}, errors.Join(err, storesErr, in.makeFolder(link))
 }
 
-// startOver deletes the state of the nodes and their data: with a database that came or went, their
+// startOver deletes the state of the nodes and their data: after a change of the database, their
 // orders and copies would not fit. It refuses if a user has edited the configuration.
-func (d *Demo) startOver() error {
-	const change = "this demo and the last one differ in having a database"
+func (d *Demo) startOver(change string) error {
 	if text, err := os.ReadFile(filepath.Join(d.Dir, configFile)); err == nil && digest(text) != d.state.Written[configFile] {
 		return fmt.Errorf("%s, and %s was edited: delete that file, or select another folder with --data-dir", change, filepath.Join(d.Dir, configFile))
 	}
@@ -124,7 +130,7 @@ func (d *Demo) runBusiness(ctx context.Context, group *errgroup.Group) {
 		return nil
 	})
 	err := await(ctx, recoverWithin, func() error {
-		if !d.faults.Load().none() {
+		if !d.faults.Load().none() || d.missingTable(ctx) != "" {
 			return d.eachNode(ctx, noticed)
 		}
 		record := d.customer.record()
@@ -147,12 +153,15 @@ The demo is ready. A customer keeps ordering; watch the shop at http://%s/
 In another terminal, kill a site with its node, load balancer and database:
   %[2]s demo kill city-a%[3]s
   %[2]s demo revive city-a%[3]s
+Drop a table and restore it, or rehearse a restore in a sandbox:
+  %[2]s demo drop-table%[3]s
+  %[2]s drill to-remote --data-dir %[4]s
   %[2]s demo --help      (more failures)
 Watch the cluster:
   %[2]s dashboard --data-dir %[4]s --node edge-r
   dig @127.0.0.3 -p %[5]d www.shop.example +short
 
-`, d.window.Addr(), d.Say, d.dirFlag(), d.Dir, d.Port)
+%[6]s`, d.window.Addr(), d.Say, d.dirFlag(), d.Dir, d.Port, d.missingTable(ctx))
 }
 
 // command returns a command line for the last node that is not killed.

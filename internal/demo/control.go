@@ -46,6 +46,9 @@ var verbs = map[string]struct {
 	"reconnect": {sites: true, links: true, repairs: true, effect: "reconnected."},
 }
 
+// serverVerbs are the commands with which the nodes control the database server of a site.
+var serverVerbs = []string{"rebuild", "stop-database", "start-database"}
+
 // done describes the effect of a control command.
 func done(verb, name string, database bool) string {
 	v := verbs[verb]
@@ -58,7 +61,7 @@ func done(verb, name string, database bool) string {
 // checkCommand returns an error if a verb does not accept one of the names.
 func checkCommand(verb string, names []string) error {
 	for _, name := range names {
-		if verb != "rebuild" && !slices.Contains(Names(verb), name) {
+		if !slices.Contains(serverVerbs, verb) && !slices.Contains(Names(verb), name) {
 			return fmt.Errorf("can't %s %q: expected %s", verb, name, strings.Join(Names(verb), ", "))
 		}
 	}

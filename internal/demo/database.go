@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -21,12 +22,15 @@ const serverSettings = `unix_socket_directories = ''
 shared_buffers = 16MB
 dynamic_shared_memory_type = mmap
 wal_log_hints = on
+wal_init_zero = off
 max_wal_size = 64MB
 wal_keep_size = 128MB
+max_slot_wal_keep_size = 1GB
 `
 
 const credentials = `monitor pharos %[1]s
 admin pharos_admin %[1]s
+backup pharos_backup %[1]s
 options sslmode=disable
 `
 
@@ -34,6 +38,7 @@ const shopAccounts = `CREATE ROLE shop LOGIN PASSWORD 'change-me';
 CREATE DATABASE shop OWNER shop;
 CREATE ROLE pharos LOGIN PASSWORD 'change-me';
 GRANT pg_read_all_stats TO pharos;
+CREATE ROLE pharos_backup REPLICATION LOGIN PASSWORD 'change-me';
 `
 
 const shopTables = `
@@ -48,6 +53,10 @@ type databaseState struct {
 	Port     uint16 `json:"port"`
 	Stores   uint16 `json:"stores"`   // port on which the nodes serve the uploads to each other
 	Password string `json:"password"` // of all accounts: other users of this machine can reach the servers
+	// Backups is false for the servers of an earlier release, whose log has segments that can't be backed up.
+	Backups bool `json:"backups,omitzero"`
+	// Dropped is the last second before the last drop of the table orders; zero if there was none.
+	Dropped time.Time `json:"dropped,omitzero"`
 }
 
 // database is the shop's database, with a PostgreSQL server at each site.
@@ -73,6 +82,7 @@ func openDatabase(demo string, in installation, saved databaseState, isCut func(
 		db.write("rebuild-postgresql", deploy.RebuildPostgreSQL),
 		db.write("pgpass", "*:*:*:*:"+db.Password+"\n"),
 		os.WriteFile(filepath.Join(demo, databaseName+".credentials"), fmt.Appendf(nil, credentials, db.Password), 0o600),
+		prepareBackups(demo),
 	)
 	for _, at := range sites {
 		s := &server{site: at, db: db, wire: wire{site: at.name, isCut: isCut}}
@@ -103,7 +113,7 @@ func (db *database) create(ctx context.Context) error {
 		return fmt.Errorf("demo database: %w", err)
 	}
 	if err := primary.run(ctx, "initdb", "-D", primary.data(), "-U", "postgres", "-A", "scram-sha-256", "--pwfile", filepath.Join(db.dir, "password"),
-		"--no-locale", "-E", "UTF8", "--wal-segsize", "1", "--no-sync"); err != nil {
+		"--no-locale", "-E", "UTF8", "--no-sync"); err != nil {
 		return err
 	}
 	if err := primary.start(ctx); err != nil {

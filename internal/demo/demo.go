@@ -197,8 +197,8 @@ func portFree(port int) error {
 // do carries out a control command, and writes its effect to out. With a database, it also waits
 // until the cluster has reacted, so that the next command can follow at once.
 func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []string) error {
-	if verb == "rebuild" {
-		return d.rebuild(ctx, names)
+	if slices.Contains(serverVerbs, verb) {
+		return d.controlServer(ctx, verb, names)
 	}
 	select {
 	case <-d.started:
@@ -213,11 +213,13 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 		return errors.Join(failure, err)
 	}
 	now := time.Now()
-	if verb == "orders" {
-		if d.db == nil {
-			return errors.New("this demo has no database, and so no customer")
-		}
+	switch {
+	case (verb == "orders" || verb == "drop-table") && d.db == nil:
+		return errors.New("this demo has no database, and so no customer")
+	case verb == "orders":
 		return write(d.story(ctx, time.Time{}))
+	case verb == "drop-table":
+		return write(d.dropTable(ctx))
 	}
 	var lines strings.Builder
 	for _, name := range names {
@@ -238,17 +240,25 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 	return write(after(ctx, now))
 }
 
-// rebuild rebuilds the server of a site from the primary at an address. Nodes ask for it, also
-// before the demo takes other commands.
-func (d *Demo) rebuild(ctx context.Context, args []string) error {
+// controlServer carries out one of serverVerbs at the site in the first argument. Nodes ask for it,
+// also before the demo takes other commands.
+func (d *Demo) controlServer(ctx context.Context, verb string, args []string) error {
 	d.mu.Lock()
 	running := len(d.edges) > 0 && d.db != nil
 	d.mu.Unlock()
-	if !running || len(args) != 2 || siteIndex(args[0]) < 0 {
-		return errors.New("expected the site of a database server, and the address of its primary")
+	if !running || len(args) == 0 || siteIndex(args[0]) < 0 {
+		return errors.New("expected the site of a database server")
 	}
-	d.sayf("%s  %s: the database is rebuilt as a replica of %s.\n", clock(), args[0], args[1])
-	return d.db.servers[siteIndex(args[0])].rebuild(ctx, args[1])
+	s := d.db.servers[siteIndex(args[0])]
+	switch verb {
+	case "stop-database":
+		d.sayf("%s  %s: the database is stopped for a restore.\n", clock(), s.name)
+		return s.shutDown(ctx)
+	case "start-database":
+		return s.serve(ctx)
+	}
+	d.sayf("%s  %s: the database is rebuilt as a replica of %s.\n", clock(), s.name, args[len(args)-1])
+	return s.rebuild(ctx, args[1:])
 }
 
 // change causes or repairs a failure, and saves the new state.

@@ -147,8 +147,11 @@ func seemsUp(e policy.EndpointStatus, quorum bool) bool {
 	return !slices.ContainsFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down })
 }
 
-// whole returns an error until all sites have the data of a time, and can take over.
+// whole returns an error until the backup and all sites have the data of a time, and these can take over.
 func (d *Demo) whole(ctx context.Context, since time.Time) error {
+	if err := d.backedUp(ctx, since); err != nil {
+		return err
+	}
 	return d.eachNode(ctx, func(f faults, s api.Status) error {
 		if !s.Node.Readiness.Ready {
 			return errors.New(s.Node.Readiness.Why)
@@ -195,13 +198,16 @@ func replicated(s api.Status, since time.Time) error {
 	return nil
 }
 
-// copied returns an error until a node shows all copies as complete to a time, and to their last
+// copied returns an error until a node shows all copies of files as complete to a time, and to their last
 // change of direction. Unless source is "", they must come from that site.
 func (d *Demo) copied(ctx context.Context, node string, since time.Time, source string) error {
 	client := api.NewSocketClient(api.SocketPath(d.nodeDir(node)))
 	defer client.Close()
 	copies, err := client.Replication(ctx)
 	for _, c := range copies {
+		if c.Dataset == databaseName {
+			continue
+		}
 		if c.Direction.Since.After(since) {
 			since = c.Direction.Since
 		}

@@ -99,8 +99,10 @@ func (s *state) generate(dir, program string, keys map[string]string) (edited []
 		Nodes                          []namedNode
 		Links                          []link
 		Database                       databaseState
-		Dir, Program                   string
+		Dir, Program, Servers          string
 	}{Port: s.Port, Balancers: s.Balancers, Gossip: s.Gossip, Stamp: s.Stamp, Links: links, Database: s.Database, Dir: dir, Program: program}
+	// The user of the servers may be unable to follow the link. Without a database, there is none.
+	values.Servers, _ = filepath.EvalSymlinks(filepath.Join(dir, databasesDir))
 	for _, x := range sites {
 		values.Nodes = append(values.Nodes, namedNode{x.node, x.name, x.at.String(), keys[x.node], x.database.String()})
 	}

@@ -45,6 +45,11 @@ func (s *server) own() string {
 	return fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", s.behind(), s.db.Port)
 }
 
+// connectAsShop connects to the database of the shop, also while links are cut.
+func (s *server) connectAsShop(ctx context.Context) (*pgconn.PgConn, error) {
+	return pgconn.Connect(ctx, s.db.dsn(s.behind(), "shop", "shop"))
+}
+
 // command prepares a program of the site, which gets the signal when ctx ends or the demo dies.
 func (s *server) command(ctx context.Context, signal syscall.Signal, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
@@ -144,8 +149,26 @@ func (s *server) kill() {
 	s.tasks.Wait()
 }
 
-// rebuild makes the server a replica of the primary at an address, with the script for production.
-func (s *server) rebuild(ctx context.Context, primary string) error {
+// shutDown ends the server in order, if it runs, and waits until it is gone. The site stays on.
+func (s *server) shutDown(ctx context.Context) error {
+	s.mu.Lock()
+	c := s.child
+	s.mu.Unlock()
+	if !c.running() {
+		return nil
+	}
+	_ = syscall.Kill(c.pid, syscall.SIGINT) // it may have ended meanwhile
+	select {
+	case <-c.ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// rebuild makes the server a replica with the script for production. The last of its arguments is
+// the address of the primary.
+func (s *server) rebuild(ctx context.Context, args []string) error {
 	s.mu.Lock()
 	power := s.power
 	if power == nil {
@@ -158,7 +181,7 @@ func (s *server) rebuild(ctx context.Context, primary string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(power, cancel)()
-	if err := s.run(ctx, "bash", filepath.Join(s.db.dir, "rebuild-postgresql"), primary); err != nil {
+	if err := s.run(ctx, append([]string{"bash", filepath.Join(s.db.dir, "rebuild-postgresql")}, args...)...); err != nil {
 		return err
 	}
 	return s.serve(ctx)

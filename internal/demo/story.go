@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -32,14 +30,20 @@ type stock struct {
 func (d *Demo) story(ctx context.Context, since time.Time) (string, error) {
 	now := time.Now()
 	var record []order
+	var missing string
 	if await(ctx, orderWithin, func() error {
 		record = d.customer.record()
 		if n := len(record); n == 0 || !record[n-1].confirmed() || record[n-1].begun().Before(now) {
-			return errPending
+			if missing = d.missingTable(ctx); missing == "" {
+				return errPending
+			}
 		}
 		return nil
 	}) != nil {
 		return "", d.gaveUp(errors.New("the customer's orders still fail"))
+	}
+	if missing != "" {
+		return missing, nil
 	}
 	if since.IsZero() {
 		since = lastOutage(record)
@@ -150,7 +154,7 @@ func hasPhoto(demo, site string, id int64) bool {
 }
 
 func (s *server) orderIDs(ctx context.Context) (map[int64]bool, error) {
-	conn, err := pgconn.Connect(ctx, s.db.dsn(s.behind(), "shop", "shop"))
+	conn, err := s.connectAsShop(ctx)
 	if err != nil {
 		return nil, err
 	}
