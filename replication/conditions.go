@@ -16,7 +16,7 @@ import (
 type conditional struct {
 	store.Store
 	features store.Features
-	lease    *sync.Mutex // held between the test and the write of a lease. With run_on, all orders are given on this node
+	lease    *sync.Mutex // held between the test and the write of a lease. Without conditions, all orders are given on this node
 }
 
 // Unwrap returns the store itself, so that a pass can tell whether another node serves it.

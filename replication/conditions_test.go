@@ -1,6 +1,8 @@
 package replication
 
 import (
+	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -64,11 +66,29 @@ func testWithoutConditions(t *testing.T, proxy func(*storetest.Server, testing.T
 		}
 		expect(map[bool]Condition{true: Paused, false: InSync}[paused])
 	}
+	next.Node = "b"
+	if err := New(next, b.cluster.of("b"), slog.New(slog.DiscardHandler)).Order(t.Context(), "photos", "", func(*Orders) {}); !errors.Is(err, ErrElsewhere) {
+		t.Errorf("an order on another node: found %v", err)
+	}
 	b.put(t, 0, 1, "changed") // its former version is copied to the trash
 	if err := r.Order(t.Context(), "photos", "", func(o *Orders) { o.Run++ }); err != nil {
 		t.Fatal(err)
 	}
 	await(t, r, func(s Status) bool { return s.Complete > done })
+}
+
+// TestOrderBesideRunOn gives an order on another node than that of run_on, as a run does after a restore.
+func TestOrderBesideRunOn(t *testing.T) {
+	b := newBench(t)
+	b.cfg.Datasets[0].RunOn = "a"
+	b.put(t, 0, 3, "new")
+	owner, stop := b.node(t, "a")
+	defer stop()
+	await(t, owner, func(s Status) bool { return s.Condition == InSync })
+	other, stopOther := b.node(t, "b")
+	defer stopOther()
+	testkit.Eventually(t, func() error { return other.Order(t.Context(), "photos", "", func(o *Orders) { o.Paused = true }) })
+	await(t, owner, func(s Status) bool { return s.Condition == Paused })
 }
 
 // await returns the first status that fulfils a condition.

@@ -263,9 +263,9 @@ func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reache
 }
 
 // readOwner reads the lease for a job that does not run on this node. It is an error if the lease never had an owner: the
-// directory of the store may not be mounted here.
+// directory of the store may not be mounted here. Without conditional writes, only the node of run_on may give orders.
 func (j *job) readOwner(ctx context.Context) error {
-	if !j.target.Usable(j.cfg.Node, j.cfg.Site) || j.dataset.RunOn != "" && j.dataset.RunOn != j.cfg.Node {
+	if !j.target.Usable(j.cfg.Node, j.cfg.Site) {
 		return ErrElsewhere
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -273,7 +273,7 @@ func (j *job) readOwner(ctx context.Context) error {
 	if err := j.readLease(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrElsewhere, err)
 	}
-	if j.read.IsZero() {
+	if only := j.dataset.RunOn; j.read.IsZero() || only != "" && only != j.cfg.Node && !j.status().Features.ConditionalWrites {
 		return ErrElsewhere
 	}
 	return nil
