@@ -28,6 +28,9 @@ var (
 	loadingSetting = regexp.MustCompile(`_libraries$|^(jit_provider|include.*)$`)
 )
 
+// pairSetting is set by Pharos on the replica of a pair, so it differs after each failover.
+const pairSetting = "wal_retrieve_retry_interval"
+
 var settingName = regexp.MustCompile(`^\s*([\w.]+)`)
 
 // setting is a line of a configuration. Comments have no name.
@@ -88,7 +91,7 @@ func (c *serviceFiles) mergeSystemSettings(host, backup []setting) {
 	for _, s := range host {
 		runsCode := foreignSetting.MatchString(s.name) || loadingSetting.MatchString(s.name)
 		drop := runsCode && unknown(s) || otherArchive && s.name == "archive_mode"
-		if c.add(autoConfig, s, !drop); !drop && unknown(s) {
+		if c.add(autoConfig, s, !drop); !drop && unknown(s) && s.name != pairSetting {
 			c.differs = append(c.differs, s.name)
 		}
 	}

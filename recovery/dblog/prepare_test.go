@@ -34,6 +34,11 @@ func TestServiceConfiguration(t *testing.T) {
 			files{autoConfig: archive, mainConfig: archive},
 			serviceFiles{files: files{autoConfig: archive + end, mainConfig: archive}},
 		},
+		"the other member of a pair": {
+			files{autoConfig: pairSetting + " = '200ms'\n"},
+			files{},
+			serviceFiles{files: files{autoConfig: pairSetting + " = '200ms'\n" + end}},
+		},
 		"an attack by SQL": {
 			files{autoConfig: "archive_mode = 'on'\narchive_command = 'evil'\nsession_preload_libraries = 'evil'\nfsync = 'off'\n"},
 			files{autoConfig: archive},
