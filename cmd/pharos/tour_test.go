@@ -108,10 +108,14 @@ var tourVolatile = []struct {
 	{regexp.MustCompile(`[\d,]+ of [\d,]+ (photos|confirmed)`), "N of N $1"},
 	{regexp.MustCompile(`of [\d,]+ orders lost`), "of N orders lost"},
 	{regexp.MustCompile(`(at remote|→ remote)(, which has N of N photos) \d+ of`), "$1$2 N of"}, // that replica is asynchronous
-	{regexp.MustCompile(`~/\S+`), "FOLDER"},
-	{regexp.MustCompile(`to-remote-\w{4}`), "RUN"},
+	{regexp.MustCompile(`(~/|/var/tmp/pharos-demo-)\S+`), "FOLDER"},
+	{regexp.MustCompile(`(to-remote|shopdb)-\w{4}`), "RUN"},
+	{regexp.MustCompile(`(:\d\d)(\.\d)? \([\d.]+ MB\)`), "$1 (SIZE)"},
 	{regexp.MustCompile(`\d+:[0-9A-F]+/[0-9A-F]+`), "POSITION"},
 }
+
+// restoreTime finds the time that drop-table prints, and that the visitor pastes.
+var restoreTime = regexp.MustCompile(`--at \S+`)
 
 // photosAfterRepair finds the counts of photos that must be equal.
 var photosAfterRepair = regexp.MustCompile(`(The shop is at \S+ which has) (\S+) of (\S+) photos`)
@@ -140,20 +144,22 @@ func TestTour(t *testing.T) {
 	}
 	v := newVisitor(t)
 	v.start("pharos")
+	var printed string
 	for _, s := range steps {
 		if hides := regexp.MustCompile(`sleep|\.\.\.|…`); hides.MatchString(s.command + s.want) {
 			t.Errorf("line %d waits, or hides output", s.line)
 		}
-		if got, want := withoutVolatile(v.run(s.command)), withoutVolatile(s.want); !loosely(want).MatchString(got) {
+		printed = v.run(restoreTime.ReplaceAllLiteralString(s.command, restoreTime.FindString(printed)))
+		if got, want := withoutVolatile(printed), withoutVolatile(s.want); !loosely(want).MatchString(got) {
 			t.Errorf("line %d: found\n%sexpected\n%s", s.line, got, want)
 		}
 	}
 	v.end(syscall.SIGKILL)
 }
 
-// TestDemoWithDatabase runs the demo as another user than root, through all its failures and a restart.
+// TestDemoWithDatabase runs the demo as another user than root, through its drill, all its failures and restarts.
 func TestDemoWithDatabase(t *testing.T) {
-	tier.Soak(t, 3*time.Minute)
+	tier.Soak(t, 5*time.Minute)
 	t.Parallel()
 	const none, whole = "\n0 of ", "All sites have current copies"
 	const asNobody = "setpriv --reuid 65534 --regid 65534 --clear-groups ./pharos"
@@ -161,6 +167,19 @@ func TestDemoWithDatabase(t *testing.T) {
 	v.run(`cp "$(command -v pharos)" . && chown 65534 .`)
 	v.run("export PHAROS_DATA_DIR=~/.local/share/pharos-demo")
 	v.start(asNobody)
+	v.run("pharos demo orders", none)
+	v.run("pharos backup list shopdb", "Restorable to any time")
+	v.run("pharos drill to-remote", "the query of shopdb", "Passed.")
+	// Replicas reach the end of a switched segment before the primary, which must not be fenced for that.
+	v.run(`cd $PHAROS_DATA_DIR && for i in $(seq 10); do echo "CREATE TABLE t$i (); SELECT pg_switch_wal();"; done |
+		PGPASSFILE=databases/pgpass psql -v ON_ERROR_STOP=1 -h 127.0.1.21 -p "$(sed -n 4p databases/city-a/data/postmaster.pid)" -U postgres`)
+	v.run("pharos demo drop-table", "city-a: the table orders was dropped")
+	v.end(syscall.SIGINT)
+
+	v.start(asNobody)
+	at := restoreTime.FindString(v.run("pharos demo orders", "has no table orders"))
+	v.run("echo yes | pharos restore shopdb "+at, "restored at city-a")
+	v.run("pharos demo orders", "shopdb   at city-a", none)
 	v.run("pharos demo cut dwdm", "shopdb   at city-a", none)
 	v.run("pharos demo reconnect dwdm", whole)
 	v.run("pharos demo isolate city-a", "shopdb   city-a → city-b", none)

@@ -217,6 +217,9 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 	case (verb == "orders" || verb == "drop-table") && d.db == nil:
 		return errors.New("this demo has no database, and so no customer")
 	case verb == "orders":
+		if d.faults.Load().none() { // so that the replicas are rebuilt after a restore, before the next failure
+			_ = await(ctx, recoverWithin, func() error { return d.eachNode(ctx, noRunProtects) })
+		}
 		return write(d.story(ctx, time.Time{}))
 	case verb == "drop-table":
 		return write(d.dropTable(ctx))

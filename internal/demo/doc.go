@@ -5,8 +5,8 @@
 // and answer as in production.
 //
 // If PostgreSQL is installed, each site also has a real server and a shop, and a customer keeps
-// ordering. The database is backed up. The commands then wait for their effect, and tell it
-// from the customer's record.
+// ordering. The database is backed up. The commands wait for their effect, and tell it from
+// the customer's record.
 //
 // Demo.Run owns all goroutines and child processes. The kernel kills the children if this process
 // dies. Tell sends control commands to a running demo through a Unix socket in its folder.

@@ -166,6 +166,16 @@ func (d *Demo) whole(ctx context.Context, since time.Time) error {
 	})
 }
 
+// noRunProtects returns an error while a run that has moved the shop still makes its copies.
+func noRunProtects(_ faults, s api.Status) error {
+	for _, run := range s.Runs {
+		if run.Restored() {
+			return fmt.Errorf("run %s has not ended", run.ID)
+		}
+	}
+	return nil
+}
+
 // replicated returns an error until all endpoints are up, and each database has one primary
 // and replicas that can replace it.
 func replicated(s api.Status, since time.Time) error {

@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // runInside runs the test with this name in its own process, because dropped privileges can't be
@@ -256,4 +257,16 @@ func copyBinary(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return path
+}
+
+// Only root needs capabilities to restore a database: it starts the server as another user.
+func TestCapabilitiesForRestoreOfDatabase(t *testing.T) {
+	points := &replication.Points{Database: &replication.Database{Name: "shopdb"}, Places: []replication.RestorePlace{{Node: "a1", Site: "city-a"}}}
+	c := replication.Config{Node: "a1", Site: "city-a", Datasets: []replication.Dataset{{Name: "shopdb", Points: points}}}
+	if found := restoreCapabilities(c, false); found != nil {
+		t.Errorf("the owner of the data keeps %v", found)
+	}
+	if found := restoreCapabilities(c, true); !slices.Contains(found, cap.SETUID) || !slices.Contains(found, cap.SETGID) {
+		t.Errorf("root keeps only %v", found)
+	}
 }
