@@ -53,11 +53,9 @@ func (a *app) loadSettings(ctx context.Context, path string) (_ *config.Settings
 		}
 	}
 	dir := a.dataDir
-	if given, _ := a.dataFolder(); len(nodesIn(given)) > 0 { // as in a demo, the key is in the folder of each node
-		var err error
-		if dir, err = a.nodeFolder(); err != nil {
-			return nil, "", err
-		}
+	given, _ := a.dataFolder()
+	if own, err := a.nodeFolder(); err == nil && own != given { // in a demo, each node has its key in a subfolder
+		dir = own
 	}
 	s, _, err := config.Load(path, config.Options{Node: a.node, DataDir: dir, AnyNode: true, Getenv: a.getenv})
 	return s, running, err
