@@ -172,14 +172,14 @@ func TestDemoWithDatabase(t *testing.T) {
 	v.run("pharos drill to-remote", "the query of shopdb", "Passed.")
 	// Replicas reach the end of a switched segment before the primary, which must not be fenced for that.
 	v.run(`cd $PHAROS_DATA_DIR && for i in $(seq 10); do echo "CREATE TABLE t$i (); SELECT pg_switch_wal();"; done |
-		PGPASSFILE=databases/pgpass psql -v ON_ERROR_STOP=1 -h 127.0.1.21 -p "$(sed -n 4p databases/city-a/data/postmaster.pid)" -U postgres`)
+		PGPASSFILE=databases/pgpass LC_ALL=C psql -qo /dev/null -v ON_ERROR_STOP=1 -h 127.0.1.21 -p "$(sed -n 4p databases/city-a/data/postmaster.pid)" -U postgres`)
 	v.run("pharos demo drop-table", "city-a: the table orders was dropped")
 	v.end(syscall.SIGINT)
 
 	v.start(asNobody)
 	at := restoreTime.FindString(v.run("pharos demo orders", "has no table orders"))
 	v.run("echo yes | pharos restore shopdb "+at, "restored at city-a")
-	v.run("pharos demo orders", "shopdb   at city-a", none)
+	v.run("pharos demo orders", "until the table was back", "shopdb   at city-a", none)
 	v.run("pharos demo cut dwdm", "shopdb   at city-a", none)
 	v.run("pharos demo reconnect dwdm", whole)
 	v.run("pharos demo isolate city-a", "shopdb   city-a → city-b", none)

@@ -143,6 +143,8 @@ func (d *Demo) runBusiness(ctx context.Context, group *errgroup.Group) {
 	if ctx.Err() != nil {
 		return
 	}
+	missing := d.missingTable(ctx)
+	d.dropped = missing != ""
 	close(d.started)
 	if err != nil { // the nodes keep running, so that they can be asked for the cause
 		d.sayf("The demo is not ready: %v\n", d.gaveUp(err))
@@ -161,7 +163,7 @@ Watch the cluster:
   %[2]s dashboard --data-dir %[4]s --node edge-r
   dig @127.0.0.3 -p %[5]d www.shop.example +short
 
-%[6]s`, d.window.Addr(), d.Say, d.dirFlag(), d.Dir, d.Port, d.missingTable(ctx))
+%[6]s`, d.window.Addr(), d.Say, d.dirFlag(), d.Dir, d.Port, missing)
 }
 
 // command returns a command line for the last node that is not killed.

@@ -42,6 +42,7 @@ type Demo struct {
 
 	faults  atomic.Pointer[faults] // those of state, for readers that must not wait for mu
 	started chan struct{}          // closed when the demo takes commands; the fields below are then set
+	dropped bool                   // the table orders was missing at the start
 	lacks   error                  // why there is no database although it is wanted
 
 	// These are nil without a database.

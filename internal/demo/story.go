@@ -48,11 +48,15 @@ func (d *Demo) story(ctx context.Context, since time.Time) (string, error) {
 	if since.IsZero() {
 		since = lastOutage(record)
 	}
+	text := outage(record, since)
+	if since.IsZero() && d.dropped { // outage ignores the orders before the first confirmation
+		text = "The customer's orders failed until the table was back, and succeed again.\n"
+	}
 	found, err := d.count(ctx, record)
 	if err != nil {
-		return outage(record, since), fmt.Errorf("the orders can't be counted: %w", err)
+		return text, fmt.Errorf("the orders can't be counted: %w", err)
 	}
-	return outage(record, since) + found.describe(lastReceipt(record, since)), nil
+	return text + found.describe(lastReceipt(record, since)), nil
 }
 
 // lastOutage returns the start of the last series of orders that failed, or zero if there is none.
