@@ -39,7 +39,7 @@ func usedDatabase(t *testing.T) (string, []byte) {
 	d.commit(false)
 	d.Keep(sealed(t, entry(policy.KindOverride, "replaced", 2, "new")), []policy.EntryKey{{Kind: policy.KindOverride, Key: "deleted"}},
 		[]policy.HealthEntry{{Target: "t1", State: policy.Down}})
-	d.Mark(Marks{Incarnation: 7, Chain: "a/1", Keys: []byte("keys"), Refill: RefillBegun, Events: []byte("events"), Charts: []byte("charts")})
+	d.Mark(Marks{Incarnation: 7, Chain: "a/1", Keys: []byte("keys"), Refill: RefillBegun, Events: []byte("events"), Charts: []byte("charts"), Hours: []byte("hours")})
 	d.Serving(true)
 	d.commit(true)
 	d.Close()
@@ -116,7 +116,7 @@ func TestInterruptedWrite(t *testing.T) {
 	must(t, os.WriteFile(path, append(text, r...), 0o600))
 	for _, events := range []string{"events", "e"} {
 		d, stored := open(t, filepath.Dir(path))
-		want := Marks{Incarnation: 7, Chain: "a/1", Keys: []byte("keys"), Refill: RefillBegun, Events: []byte(events), Charts: []byte("charts")}
+		want := Marks{Incarnation: 7, Chain: "a/1", Keys: []byte("keys"), Refill: RefillBegun, Events: []byte(events), Charts: []byte("charts"), Hours: []byte("hours")}
 		if diff := cmp.Diff(want, stored.Marks); diff != "" || d.State().Damaged != nil {
 			t.Errorf("damage %v, marks: %s", d.State().Damaged, diff)
 		}

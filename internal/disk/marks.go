@@ -21,6 +21,7 @@ type Marks struct {
 	Refill      RefillMark
 	Events      []byte // that the node has seen
 	Charts      []byte // of the dashboard
+	Hours       []byte // the hourly values of those charts
 	Clock       []byte // doubts about the clock
 	SignOuts    []byte // sessions of the dashboard that were ended
 }
@@ -35,7 +36,7 @@ const (
 )
 
 func (m Marks) empty() bool {
-	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Clock == nil && m.SignOuts == nil
+	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Hours == nil && m.Clock == nil && m.SignOuts == nil
 }
 
 // update replaces the marks that are set in n.
@@ -51,6 +52,9 @@ func (m *Marks) update(n Marks) {
 	}
 	if n.Charts != nil {
 		m.Charts = n.Charts
+	}
+	if n.Hours != nil {
+		m.Hours = n.Hours
 	}
 	if n.Clock != nil {
 		m.Clock = n.Clock
@@ -74,6 +78,8 @@ func (m *Marks) read(key string, value []byte) {
 		m.Events = value
 	case keyCharts:
 		m.Charts = value
+	case keyHours:
+		m.Hours = value
 	case keyClock:
 		m.Clock = value
 	case keySignOuts:
@@ -98,6 +104,9 @@ func (m Marks) write(r *records) {
 	}
 	if m.Charts != nil {
 		r.put(keyCharts, m.Charts)
+	}
+	if m.Hours != nil {
+		r.put(keyHours, m.Hours)
 	}
 	if m.Clock != nil {
 		r.put(keyClock, m.Clock)

@@ -43,6 +43,7 @@ const (
 	keyRefilling   = "refilling"
 	keyEvents      = "events"
 	keyCharts      = "charts"
+	keyHours       = "hours"
 	keyClock       = "clock"
 	keySignOuts    = "sign-outs"
 )
