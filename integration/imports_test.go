@@ -73,7 +73,7 @@ var mayImport = map[string][]string{
 	"internal/summary":      {"policy"},
 	"internal/report":       {"policy", "cluster"},
 	"internal/api":          {"policy", "plan", "promotion", "database/lag", "bgp", "replication", "probe/link", "zones", "safeguard/bounded", "internal/report", "internal/summary", "safeguard/admit", "replication/restorer", "drill", "zones/serial", "zones/rollover", "replication/appfolder"},
-	"internal/web":          {"policy", "plan", "promotion", "database/lag", "probe/link", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
+	"internal/web":          {"policy", "plan", "promotion", "database/lag", "probe/link", "drill", "recovery", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
 	"internal/alert":        {"policy", "safeguard/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
 	"internal/node":         {"policy", "database/replicaset", "plan", "promotion", "database/register", "database", "database/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer", "replication/appfolder"},

@@ -23,6 +23,7 @@ import (
 // fixedNode is a node whose state is a value.
 type fixedNode struct {
 	api.Backend
+	web.BackupBackend
 	status   api.Status
 	datasets []replication.Status
 }

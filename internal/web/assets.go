@@ -23,7 +23,10 @@ var templateFiles embed.FS
 //go:embed assets
 var assetFiles embed.FS
 
-var templates = template.Must(template.New("").Funcs(template.FuncMap{"cutError": cutError}).ParseFS(templateFiles, "templates/*.html"))
+var templates = template.Must(template.New("").Funcs(template.FuncMap{"cutError": cutError, "some": some, "pages": func() []optionData { return pages }}).ParseFS(templateFiles, "templates/*.html"))
+
+// some returns the first five texts.
+func some(texts []string) []string { return texts[:min(len(texts), 5)] }
 
 // cutError separates the raw errors in a text, so that the page can fold them.
 func cutError(text string) (parts struct{ Text, Error string }) {

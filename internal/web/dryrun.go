@@ -39,6 +39,9 @@ func dryRunURL(name string, kind plan.Kind) string {
 func (d *Dashboard) showDryRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
 	q := plan.Request{Plan: r.FormValue(paramPlan), Kind: plan.Kind(r.FormValue(paramKind)), Author: caller.Author}
 	err := caller.Authorize(api.Operate, "dry runs of plans")
+	if err == nil && r.Form.Has(paramDataset) {
+		q, err = restoreRequest(r.Form, caller)
+	}
 	if err == nil && !slices.Contains(runKinds, q.Kind) {
 		err = api.ErrInvalid.Errorf("found the kind %q, expected %s", q.Kind, words.Or(runKinds))
 	}
@@ -98,6 +101,10 @@ func describeForecast(f plan.Forecast) dryRunData {
 				d.Warn = append(d.Warn, text)
 			}
 		}
+	}
+	if f.Dataset != "" {
+		d.Title, d.Kinds, d.Command = "Dry run: restore "+f.Dataset, nil, ""
+		d.Result = map[bool]string{false: "The restore has no obstacles.", true: "The restore can't start."}[len(f.Obstacles) > 0] + " All times are UTC."
 	}
 	return d
 }

@@ -13,10 +13,12 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/summary"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const (
 	historyMinutes = 60
+	historyHours   = 30 * 24
 	sampleInterval = 10 * time.Second // the window of a link's round-trip times
 )
 
@@ -29,6 +31,8 @@ var (
 
 // history has the last hour of each link, each copy of data and each site: one value per minute, the newest last.
 type history struct {
+	hourly bool // it has 30 days instead, and hours take the place of minutes
+
 	mu sync.Mutex // guards the values
 	historyValues
 }
@@ -43,8 +47,16 @@ type historyValues struct {
 func (h *history) add(now time.Time, values map[string]float64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	minute, old := now.Unix()/60, h.Series
-	begun := max(0, min(minute-h.Minute, historyMinutes))                            // minutes since the last call; 0 if the clock was set back
+	minute, length, old := now.Unix()/60, historyMinutes, h.Series
+	if h.hourly {
+		minute, length = minute/60, historyHours
+		for key, s := range old { // a series can pause: a replica has none while it is the primary
+			if _, has := values[key]; !has && slices.ContainsFunc(s, func(v float64) bool { return !math.IsNaN(v) }) {
+				values[key] = unknown
+			}
+		}
+	}
+	begun := max(0, min(minute-h.Minute, int64(length)))                             // minutes since the last call; 0 if the clock was set back
 	h.historyValues = historyValues{minute, make(map[string][]float64, len(values))} // without removed links, datasets and sites
 	for key, value := range values {
 		s := old[key]
@@ -56,7 +68,7 @@ func (h *history) add(now time.Time, values map[string]float64) bool {
 			}
 			s = append(s, value)
 		}
-		h.Series[key] = s[max(0, len(s)-historyMinutes):]
+		h.Series[key] = s[max(0, len(s)-length):]
 	}
 	return begun != 0
 }
@@ -89,13 +101,35 @@ func (h *history) copy() map[string][]float64 {
 	return all
 }
 
-// Run records the history until ctx ends.
+// KeepHours continues with the hourly values of the last process, nil if there was none. Run passes them to save after each
+// hour and at its end: they are too large to be written each minute.
+func (d *Dashboard) KeepHours(saved []byte, save func(hours []byte)) {
+	d.saveHours = save
+	if err := d.hours.decode(saved); err != nil {
+		d.log.Warn("charts of 30 days start anew", "error", err)
+	}
+}
+
+// saveTo passes the values to a function, unless that is nil.
+func (h *history) saveTo(save func([]byte)) {
+	if values, err := h.encode(); err == nil && save != nil { // gob can encode all its values
+		save(values)
+	}
+}
+
+// Run records the history and reads stores for the viewers until ctx ends.
 func (d *Dashboard) Run(ctx context.Context) error {
+	var reads supervise.WaitGroup
+	defer reads.Wait()
+	defer d.hours.saveTo(d.saveHours)
 	tick := time.Tick(sampleInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-d.catalog.wake:
+			d.catalog.startReads(ctx, &reads)
+			continue
 		case <-tick:
 		}
 		s, err := readState(ctx, d.backend, 0)
@@ -103,9 +137,10 @@ func (d *Dashboard) Run(ctx context.Context) error {
 			continue // the node stops
 		}
 		if d.history.add(s.now(), s.values()) {
-			if charts, err := d.history.encode(); err == nil { // gob can encode all its values
-				d.save(charts)
-			}
+			d.history.saveTo(d.save)
+		}
+		if d.hours.add(s.now(), s.values()) {
+			d.hours.saveTo(d.saveHours)
 		}
 	}
 }
@@ -141,7 +176,7 @@ func (s *state) values() map[string]float64 {
 func linkKey(name string) string { return "link/" + name }
 func siteKey(name string) string { return "site/" + name }
 
-// chartData is a line chart of the last hour, one unit wide for each minute.
+// chartData is a line chart, one unit wide for each value.
 type chartData struct {
 	Line  string // path with a gap for each unknown value
 	Limit string // height of the limit, "" if there is none
@@ -156,10 +191,15 @@ func (s *state) chart(key string, limit time.Duration, format func(time.Duration
 	if len(values) < 2 {
 		return nil
 	}
-	highest, text := -1.0, "unknown in the last hour"
+	return lineChart(values, historyMinutes, "in the last hour", limit, format)
+}
+
+// lineChart returns the chart of some seconds, which end at its right edge.
+func lineChart(values []float64, width int, period string, limit time.Duration, format func(time.Duration) string) *chartData {
+	highest, text := -1.0, "unknown "+period
 	for _, v := range values {
 		if v > highest { // never true for an unknown value
-			highest, text = v, "up to "+format(time.Duration(v*float64(time.Second)))+" in the last hour"
+			highest, text = v, "up to "+format(time.Duration(v*float64(time.Second)))+" "+period
 		}
 	}
 	top := 1.1 * max(highest, limit.Seconds(), 1e-9)
@@ -171,7 +211,7 @@ func (s *state) chart(key string, limit time.Duration, format func(time.Duration
 			pen = "M"
 			continue
 		}
-		x := historyMinutes - len(values) + i
+		x := width - len(values) + i
 		fmt.Fprintf(&line, "%s%d %s", pen, x, height(v))
 		if pen == "M" {
 			line.WriteString("h.5") // a single value between two gaps is visible
@@ -193,7 +233,7 @@ type laneData struct {
 
 type spanData struct {
 	State           string // "serves", "failing", "idle" or "unreachable"
-	Minute, Minutes int
+	Minute, Minutes int    // hours in a lane of 30 days
 }
 
 // Height and Top differ by state, so that color is not the only difference.
@@ -203,12 +243,14 @@ func (s spanData) Height() int {
 
 func (s spanData) Top() int { return 8 - s.Height() }
 
-func (s *state) lanes() []laneData {
+func (s *state) lanes() []laneData { return s.lanesOf(historyMinutes) }
+
+func (s *state) lanesOf(width int) []laneData {
 	var list []laneData
 	for _, site := range s.Summary.Sites {
 		lane, values := laneData{Site: string(site.Site)}, s.series[siteKey(string(site.Site))]
 		for i, v := range values {
-			state, minute := "idle", historyMinutes-len(values)+i
+			state, minute := "idle", width-len(values)+i
 			switch {
 			case math.IsNaN(v):
 				continue

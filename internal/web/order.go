@@ -128,6 +128,7 @@ func readOrder(f url.Values) (api.OrderRequest, policy.Terms, error) {
 type formData struct {
 	Assets         string
 	Action         string // address that receives the form
+	Back           string // address behind "Cancel"; "" for the overview
 	Title          string
 	Problem        string // why the order was rejected; "" if it was not
 	Remedy         string // command that removes the reason; "" if there is none

@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -21,6 +23,8 @@ import (
 const (
 	paramPlan = "plan" // to start
 	paramRun  = "run"  // to change
+
+	paramDataset, paramAt = "dataset", "at" // instead of a plan, for a restore in place: a time, or "latest"
 
 	paramAction = "action" // resume, skip or abort; without it, the form answers the question of the run
 )
@@ -134,8 +138,8 @@ func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Val
 
 // startRun starts a run. It returns the parameters of the form that confirms it, or nil if it needs none.
 func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Values) (asks url.Values, err error) {
-	q := runRequest(f, caller)
-	if err := checkReason(q.Reason, true); err != nil {
+	q, err := runRequest(f, caller)
+	if err := cmp.Or(err, checkReason(q.Reason, true)); err != nil {
 		return nil, err
 	}
 	form, err := d.startForm(ctx, caller, q)
@@ -160,12 +164,15 @@ func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Value
 }
 
 // runRequest returns the run of a form. It is a failover unless the form says otherwise.
-func runRequest(f url.Values, caller api.Caller) plan.Request {
+func runRequest(f url.Values, caller api.Caller) (plan.Request, error) {
+	if f.Has(paramDataset) {
+		return restoreRequest(f, caller)
+	}
 	q := plan.Request{Plan: f.Get(paramPlan), Kind: plan.Failover, Author: caller.Author, Reason: reasonOf(f)}
 	if f.Get(paramKind) == string(plan.Failback) {
 		q.Kind = plan.Failback
 	}
-	return q
+	return q, nil
 }
 
 // asks waits until a new run has passed its first step or needs a confirmation, and reports whether it does.
@@ -207,7 +214,10 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 	case f.Has(paramRun):
 		form, err = d.questionForm(r.Context(), f.Get(paramRun))
 	default:
-		form, err = d.startForm(r.Context(), caller, runRequest(f, caller))
+		var q plan.Request
+		if q, err = runRequest(f, caller); err == nil {
+			form, err = d.startForm(r.Context(), caller, q)
+		}
 	}
 	if err != nil {
 		d.showError(w, r, err)
@@ -229,31 +239,69 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if err != nil {
 		return form, err
 	}
+	if q.Dataset != "" {
+		return d.restoreForm(ctx, s, form, q)
+	}
 	if form.Title = s.runTitle(q.Kind, q.Plan); len(s.plans.Members(q.Plan)) > 0 {
 		return d.completeGroupForm(ctx, form, q), nil
 	}
 	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
 		return form, api.ErrNotFound.Errorf("there is no plan %q", q.Plan)
 	}
+	return d.completeRunForm(ctx, s, form, q, run.DryRunCommand()), nil
+}
+
+// restoreRequest returns the restore of a form. A missing time is an error: it must not mean the latest state.
+func restoreRequest(f url.Values, caller api.Caller) (plan.Request, error) {
+	q := plan.Request{Dataset: f.Get(paramDataset), Kind: plan.Failover, Author: caller.Author, Reason: reasonOf(f)}
+	text := strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(f.Get(paramAt)), "UTC"))
+	if text == "latest" {
+		return q, nil
+	}
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.RFC3339} {
+		if at, err := time.Parse(layout, text); err == nil && !at.IsZero() {
+			q.At = at.UTC()
+			return q, nil
+		}
+	}
+	return q, api.ErrInvalid.Errorf("found the time %q, expected latest, a time in UTC such as 2026-12-17 16:01:59, or with an offset such as 2026-12-17T17:01:59+01:00", text)
+}
+
+// restoreForm returns the form that starts a restore in place, with its dry run.
+func (d *Dashboard) restoreForm(ctx context.Context, s *state, form formData, q plan.Request) (formData, error) {
+	if len(d.backend.Dataset(q.Dataset).Places) == 0 { // the name comes from the URL, so it must not reach a command unchecked
+		return form, api.ErrNotFound.Errorf("there is no dataset %q with a place", q.Dataset)
+	}
+	at := "latest"
+	if !q.At.IsZero() {
+		at = recovery.FormatTime(q.At) + " UTC"
+	}
+	form.Title, form.Back, form.Fields = "Restore "+q.Dataset, datasetURL(q.Dataset), []fieldData{{paramDataset, q.Dataset}, {paramAt, at}}
+	form.Command = fmt.Sprintf("pharos restore %s --at %q", q.Dataset, at)
+	return d.completeRunForm(ctx, s, form, q, form.Command+" --dry-run"), nil
+}
+
+// completeRunForm adds the dry run to the form that starts a run. dryRun is the command that repeats it.
+func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData, q plan.Request, dryRun string) formData {
 	forecast, ignored, err := d.forecast(ctx, q)
 	if err != nil {
 		form.reject(err)
-		form.Remedy = cmp.Or(form.Remedy, run.DryRunCommand())
-		return form, nil
+		form.Remedy = cmp.Or(form.Remedy, dryRun)
+		return form
 	}
 	if len(forecast.Obstacles) > 0 {
-		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, run.DryRunCommand()
-		return form, nil
+		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, dryRun
+		return form
 	}
 	s.describeEffect(&form, forecast.Preview)
 	form.Digest = api.EffectDigest(forecast.Preview)
-	form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
-	for _, step := range forecast.Steps {
-		form.Warn = append(form.Warn, step.Now.Warnings...)
-		if step.Now.Question != nil {
-			form.Warn = append(form.Warn, step.Now.Question.Consequences()...)
-		}
+	if q.Dataset != "" {
+		form.Digest += " " + forecast.Method // it names the time and the replaced data
+		form.Effect = "The dry run has found no obstacles. The restore asks for a last confirmation. All times are UTC. " + form.Effect
+	} else {
+		form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
 	}
+	form.Warn = append(form.Warn, describeForecast(forecast).Warn...)
 	if forecast.Approvals > 0 {
 		form.Warn = append(form.Warn, fmt.Sprintf("The run starts only after %d operators have confirmed it.", forecast.Approvals))
 	}
@@ -264,7 +312,7 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		form.Confirm = append(slices.Clone(form.Confirm), ignoreDataLoss)
 		form.Command += " --break-glass data-loss"
 	}
-	return form, nil
+	return form
 }
 
 // ignoreDataLoss is the statement that stands for --break-glass data-loss.
@@ -273,6 +321,8 @@ const ignoreDataLoss = "The data loss is unknown or larger than usual. I overrid
 // forecast returns the dry run of a run. If only the rule data-loss rejects a failover, it returns the dry run
 // without that rule, and reports this.
 func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (f plan.Forecast, ignored bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 50*time.Second) // a store can hang, and the server ends a response after a minute
+	defer cancel()
 	if f, err = d.backend.DryRunPlan(ctx, q); err != nil || len(f.Obstacles) == 0 || q.Kind != plan.Failover {
 		return f, false, err
 	}

@@ -24,6 +24,8 @@ type Backend interface {
 	api.EventBackend
 	api.PlanBackend
 	api.GroupBackend
+	api.DrillBackend
+	BackupBackend
 	Replication(ctx context.Context) ([]replication.Status, error)
 	// StoreSites returns the site of each store; "" if it has none.
 	StoreSites() map[string]string
@@ -39,19 +41,22 @@ type Link struct {
 
 // Dashboard serves the page.
 type Dashboard struct {
-	backend Backend
-	server  *api.Server
-	log     *slog.Logger
-	started time.Time
-	history history
-	save    func(charts []byte)
-	views   map[api.Role]*view // by the role of their viewers
+	backend   Backend
+	server    *api.Server
+	log       *slog.Logger
+	started   time.Time
+	history   history
+	hours     history
+	saveHours func(hours []byte)
+	catalog   *catalog
+	save      func(charts []byte)
+	views     map[api.Role]*view // by the role of their viewers
 }
 
 // New returns the dashboard of a node. Each minute it passes the values of its charts to save; saved are those of the last
 // process, nil if there was none.
 func New(b Backend, log *slog.Logger, saved []byte, save func(charts []byte)) *Dashboard {
-	d := &Dashboard{backend: b, log: log, started: time.Now(), save: save, views: map[api.Role]*view{}}
+	d := &Dashboard{backend: b, log: log, started: time.Now(), hours: history{hourly: true}, catalog: newCatalog(b), save: save, views: map[api.Role]*view{}}
 	for role := api.Read; role <= api.Admin; role++ {
 		d.views[role] = &view{backend: b, history: &d.history, role: role, elements: map[string]*element{}, updates: map[int64]update{}}
 	}
@@ -72,6 +77,12 @@ func (d *Dashboard) Register(s *api.Server) {
 		"GET /run":               d.requireRole(d.showRun),
 		"POST /run":              d.requireRole(d.changeRun),
 		"GET /dry-run":           d.requireRole(d.showDryRun),
+		"GET /backups":           d.showPart(d.backupsPage),
+		"GET /backups/{dataset}": d.showPart(d.datasetPage),
+		"GET /machines":          d.showPart(d.machinesPage),
+		"GET /zones":             d.showPart(zonesPage),
+		"GET /history":           d.showPart(d.historyPage),
+		"POST /drill":            d.requireRole(d.startDrill),
 		"GET /login":             func(w http.ResponseWriter, r *http.Request) { d.showLogin(w, r, http.StatusOK, "") },
 		"POST /login":            d.signIn,
 		"POST /logout":           d.signOut,

@@ -29,6 +29,8 @@ type fixed struct {
 	api.EventBackend
 	api.PlanBackend
 	api.GroupBackend
+	api.DrillBackend
+	BackupBackend
 	status   api.Status
 	datasets []replication.Status
 	events   []api.Event
