@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // A run in the state Requested has no driver, and is not among records.runs. So it holds no lock, replaces no
@@ -74,7 +75,7 @@ func (r *Runner) attendRequests(ctx context.Context, due <-chan struct{}) {
 			// The runs of a group share nothing, so they are reviewed at the same time. Other runs may replace each other.
 			together := func(o Run) bool { return o.ID == rest[0].ID || o.Group != nil && o.Group.ID == rest[0].groupID() }
 			batch := slices.DeleteFunc(slices.Clone(rest), func(o Run) bool { return !together(o) })
-			for i, attended := range inParallel(ctx, batch, func(run Run) bool { return r.attend(ctx, run, all, !reviewed[run.ID].IsZero()) }) {
+			for i, attended := range supervise.Map(ctx, maxParallel, batch, func(run Run) bool { return r.attend(ctx, run, all, !reviewed[run.ID].IsZero()) }) {
 				if attended {
 					reviewed[batch[i].ID] = time.Now()
 				}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -116,12 +117,12 @@ func TestNoNeedlessComparison(t *testing.T) {
 		}
 		for range 3 {
 			_, _ = r.FullDryRun(ctx, comparedSwitchover)
-			time.Sleep(comparisonFresh / 2)
+			time.Sleep(comparison.Fresh / 2)
 		}
 		if slow.begun.Load() != 1 || slow.running.Load() != 1 {
 			t.Errorf("found %d comparisons, of which %d run, expected one while an operator asks", slow.begun.Load(), slow.running.Load())
 		}
-		if time.Sleep(comparisonFresh); slow.running.Load() != 0 {
+		if time.Sleep(comparison.Fresh); slow.running.Load() != 0 {
 			t.Error("the comparison goes on without an operator")
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/restorer"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // Membership ties a run to the others that one command has started for a group of plans.
@@ -98,7 +99,7 @@ func (r *Runner) DryRunGroup(ctx context.Context, q Request) (GroupForecast, err
 		err error
 	}
 	all, err := readRecords(ctx, r.cluster)
-	for _, one := range inParallel(ctx, requests, func(q Request) result { f, err := r.FullDryRun(ctx, q); return result{f, err} }) {
+	for _, one := range supervise.Map(ctx, maxParallel, requests, func(q Request) result { f, err := r.FullDryRun(ctx, q); return result{f, err} }) {
 		if id := all.underWay(one.Request); id != "" {
 			one.LeftOut = id + " is moving it"
 		} else if len(one.Obstacles) == 1 && len(one.Steps) > 0 && one.Steps[0].Now.arrived {
@@ -208,7 +209,7 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	if err := cmp.Or(err, q.hasReason()); err != nil {
 		return GroupRun{}, err
 	}
-	candidates := inParallel(ctx, requests, func(q Request) candidate { return r.candidate(ctx, cfg, q) })
+	candidates := supervise.Map(ctx, maxParallel, requests, func(q Request) candidate { return r.candidate(ctx, cfg, q) })
 	all, err := readRecords(ctx, r.cluster) // the checks may have taken seconds
 	if waiting, found := all.unconfirmedGroup(q); found {
 		return waiting, nil
@@ -238,7 +239,7 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 		run.Started = started.Add(time.Duration(i) * time.Millisecond) // nodes restore in this order
 	}
 	var runs []Run
-	for _, c := range inParallel(ctx, candidates, func(c candidate) candidate { c.run, c.err = r.startMember(ctx, cfg, c, operators, all); return c }) {
+	for _, c := range supervise.Map(ctx, maxParallel, candidates, func(c candidate) candidate { c.run, c.err = r.startMember(ctx, cfg, c, operators, all); return c }) {
 		if runs = append(runs, c.run); c.err != nil {
 			return GroupRun{}, fmt.Errorf("store the run of %s: %w. To end the others, run pharos plan abort %s", c.run.Plan, c.err, group.ID)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // startStep waits until the load balancers at the target accept connections. A resource can start
@@ -17,7 +18,7 @@ type startStep work
 
 func (s startStep) condition() string {
 	if len(s.plan.Services) == 0 {
-		return fmt.Sprintf("%s runs at %s", s.run.Objects(), s.run.To)
+		return verifyStep(s).condition()
 	}
 	return fmt.Sprintf("load balancers at %s accept connections", s.run.To)
 }
@@ -78,7 +79,7 @@ func (x *execution) tryBalancers(ctx context.Context) (refused []string, servesA
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	all = slices.Compact(all)
-	connects := inParallel(ctx, all, func(a netip.AddrPort) bool { return a.Port() == 0 || x.connects(ctx, a) })
+	connects := supervise.Map(ctx, maxParallel, all, func(a netip.AddrPort) bool { return a.Port() == 0 || x.connects(ctx, a) })
 	works := func(b Balancer) bool {
 		return slices.ContainsFunc(b.Addresses, func(a netip.AddrPort) bool { return connects[slices.Index(all, a)] })
 	}

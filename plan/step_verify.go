@@ -11,21 +11,9 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// maxParallel limits the services or load balancers that a step checks at the same time.
+// maxParallel limits the services or load balancers that a step checks at the same time. Writes may be
+// blocked meanwhile, so the durations of the checks must not add up.
 const maxParallel = 64
-
-// inParallel returns the result of check for each item. Writes may be blocked meanwhile, so the
-// durations of the checks must not add up.
-func inParallel[T, R any](ctx context.Context, items []T, check func(T) R) []R {
-	results := make([]R, len(items))
-	all, _ := supervise.WithContext(ctx)
-	all.SetLimit(maxParallel)
-	for i, item := range items {
-		all.Go(func() error { results[i] = check(item); return nil })
-	}
-	_ = all.Wait() // no goroutine returns an error
-	return results
-}
 
 // verifyStep proves that the services work at the target, before clients are sent there.
 type verifyStep work
@@ -43,7 +31,7 @@ func (s verifyStep) check(ctx context.Context) Condition {
 	}
 	var failed []string
 	usable := !s.run.Planned() && s.waited(StepVerify, time.Now())
-	errs := inParallel(ctx, s.plan.Services, func(id policy.ServiceID) error { return s.cluster.CheckHealth(ctx, id, s.run.To) })
+	errs := supervise.Map(ctx, maxParallel, s.plan.Services, func(id policy.ServiceID) error { return s.cluster.CheckHealth(ctx, id, s.run.To) })
 	for i, err := range errs {
 		if err != nil {
 			failed = append(failed, fmt.Sprintf("%s at %s: %v: see pharos status %[1]s", s.plan.Services[i], s.run.To, err))

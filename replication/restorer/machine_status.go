@@ -94,7 +94,7 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 			if !e.Choice.AsOf.IsZero() {
 				flags += fmt.Sprintf(" --as-of %q", e.Choice.AsOf.UTC().Format(time.DateTime))
 			}
-			a.Advice = fmt.Sprintf("repair the store, or run 'pharos failover PLAN %s' with a single plan whose target is %s: "+
+			a.Advice = fmt.Sprintf("repair the store, or run 'pharos restore --plan PLAN %s' with a single plan whose target is %s: "+
 				"all its datasets then return to that time, the latest without this damage", flags, s.Site)
 		}
 	case e.Paused && now.Sub(e.Since) > resumeTime:
