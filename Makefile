@@ -1,6 +1,7 @@
 # make help lists the targets. CONTRIBUTING.md says which tier a test belongs to.
 
-VERSION ?= $(shell git describe --always --dirty 2>/dev/null || echo unknown)
+# Outside a checkout, the changelog alone names the version.
+VERSION ?= $(shell deploy/package/version 2>/dev/null || sed -n 's/^\#\# \([0-9][0-9.]*\).*/\1/p' CHANGELOG.md | head -n 1)
 ENGINE  ?= postgresql
 VULNDB  ?= https://vuln.go.dev
 PEERS   := integration/peers

@@ -29,6 +29,25 @@ func TestReproducible(t *testing.T) {
 	}
 }
 
+// TestGoInstall runs the command of docs/install.md with a module proxy in a folder, which has this
+// checkout as a release. That fails if go.mod has a replace, or the program needs a file that a module lacks.
+func TestGoInstall(t *testing.T) {
+	tier.Packages(t)
+	command := regexp.MustCompile("`([^`]*go install [^`]*)`").FindStringSubmatch(shell(t, testkit.Path(t, "docs"), "cat install.md"))
+	if command == nil {
+		t.Fatal("docs/install.md does not name go install")
+	}
+	version := shell(t, checkout(t), `module=$(go list -m); versions=$1/proxy/$module/@v; mkdir -p "$versions"
+		git archive --format=zip --prefix="$module@v0.2.0/" -o "$versions/v0.2.0.zip" "$(git write-tree)" -- . ':!deploy/tools'
+		cp go.mod "$versions/v0.2.0.mod"; echo '{"Version": "v0.2.0"}' >"$versions/v0.2.0.info"; echo v0.2.0 >"$versions/list"
+		export GOPROXY="file://$1/proxy,file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)"
+		export GOMODCACHE=$1/modules GOFLAGS="-trimpath -modcacherw" GOSUMDB=off GOBIN=$1/bin
+		cd "$1"; `+command[1]+` 2>log || cat log; bin/pharos version`, t.TempDir())
+	if !regexp.MustCompile(`^pharos v0\.2\.0 `).MatchString(version) {
+		t.Errorf("found %q, expected the version of the module", version)
+	}
+}
+
 // nfpm writes absolute paths, so the cpio that rpmlint runs would unpack the package over this host.
 func TestLint(t *testing.T) {
 	tier.Packages(t)

@@ -67,7 +67,7 @@ func installSteps(t *testing.T, title string) (steps []step) {
 	}
 	version := shell(t, testkit.Path(t, "dist"), `dpkg-deb --field ./*_amd64.deb Version`)
 	section = strings.NewReplacer(
-		"_0.1.0_amd64", "_"+version+"_"+runtime.GOARCH, ":0.1.0", ":"+strings.NewReplacer("~", "-", "+", "-").Replace(version),
+		"_0.2.0_amd64", "_"+version+"_"+runtime.GOARCH, ":0.2.0", ":"+strings.NewReplacer("~", "-", "+", "-").Replace(version),
 	).Replace(section)
 	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
 		for line := range strings.SplitSeq(block[1], "\n") {
