@@ -106,6 +106,8 @@ var mayImport = map[string][]string{
 
 	"integration/dnssec": {"integration/lab/host", "integration/testkit"},
 
+	"integration/situations": {"internal/api", "internal/summary", "replication"},
+
 	"integration/runner":   {"integration/testkit", "integration/tier"},
 	"integration/coverage": {},
 	"integration/tier":     {},
@@ -139,7 +141,8 @@ var testsMayImport = map[string][]string{
 	"recovery/dblog":        {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"replication/objects":   {"store/storetest"},
-	"cmd/pharos":            {"integration/lab/host"},
+	"cmd/pharos":            {"integration/lab/host", "integration/situations"},
+	"internal/web":          {"integration/situations"},
 	"integration":           {"policy", "zones", "dnsserver"},
 	"integration/bgp":       {"bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"probe/link", "integration/lab/lab"},

@@ -28,10 +28,14 @@ type AlarmStatus struct {
 	Detail    string    `json:"detail,omitempty"`
 	Separator string    `json:"separator,omitempty"` // see Headline
 	Error     string    `json:"error,omitempty"`     // the part of Detail that is a raw error, if CutError may not recognize it
-	Advice    string    `json:"advice,omitempty"`    // next step that is no command, or precedes Command
-	Command   string    `json:"command"`             // suggested next command; "" if there is none
-	Since     time.Time `json:"since"`               // zero if unknown
-	Stage     int       `json:"stage,omitempty"`     // higher once the fault is worse: receivers are notified again
+	// Reason and Risk are the parts of Detail for the first screen: the one reason that decides, and the data
+	// that the next step may lose. Without Reason, the screen has the first clause of Detail.
+	Reason  string    `json:"reason,omitzero"`
+	Risk    string    `json:"risk,omitzero"`
+	Advice  string    `json:"advice,omitempty"` // next step that is no command, or precedes Command
+	Command string    `json:"command"`          // suggested next command; "" if there is none
+	Since   time.Time `json:"since"`            // zero if unknown
+	Stage   int       `json:"stage,omitempty"`  // higher once the fault is worse: receivers are notified again
 	// Ending is set if the fault is gone, and the alarm only stays in case it returns. It causes no new notification.
 	Ending bool `json:"ending,omitempty"`
 

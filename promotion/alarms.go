@@ -37,15 +37,16 @@ func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
 
 func (o Overview) downAlarm() policy.AlarmStatus {
 	a := policy.AlarmStatus{
-		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Since: o.Down, Command: o.Command(),
+		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Database: o.Database, Since: o.Down, Command: o.Command(),
 		Title:  o.outageText() + ", and no member can be promoted automatically",
-		Detail: o.reasons(), Advice: o.downAdvice(),
+		Detail: o.reasons(), Reason: o.decisiveReason(), Advice: o.downAdvice(),
 	}
 	if o.Outage == NotPromoted {
 		a.Title = o.outageText() + ", and accepts no writes"
 	}
 	if a.Command != "" {
-		a.Detail += ". " + o.LossText(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
+		a.Risk = o.LossText(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
+		a.Detail += ". " + a.Risk
 	}
 	return a
 }
@@ -65,9 +66,9 @@ func (o Overview) downAdvice() string {
 	case o.Command() == "":
 		return "repair the primary"
 	case o.Outage == NotPromoted:
-		return fmt.Sprintf("read the log of the server at %s: Pharos keeps trying. If the claim is refused, accept the loss and promote it", o.Primary)
+		return fmt.Sprintf("read the log of the server at %s: Pharos keeps trying. If it stays a replica, accept the loss and promote it", o.Primary)
 	case o.Target == o.Primary:
-		return fmt.Sprintf("repair %s or the voters. Or make sure that %s accepts no writes, and let %s run alone", other, other, o.Primary)
+		return fmt.Sprintf("repair %s or the nodes. Or make sure that %s accepts no writes, and let %s run alone", other, other, o.Primary)
 	case o.Outage == Behind, o.Outage == Blocked:
 		return fmt.Sprintf("%s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
 	}

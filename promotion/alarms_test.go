@@ -68,8 +68,9 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 	s := Status{Alone: "a", InSync: secondsAgo(300), Down: secondsAgo(20), Obstacles: []Obstacle{lasting(RunsAlone, "a"), lasting(NotInSyncLately, "")}}
 	want := []policy.AlarmStatus{{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "database/orders/down", Shared: true, Since: s.Down,
-		Title:   "database orders: the primary at a is down, and no member can be promoted automatically",
-		Detail:  "a ran alone. Possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
+		Title:  "database orders: the primary at a is down, and no member can be promoted automatically",
+		Detail: "a ran alone. Possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
+		Reason: "a ran alone", Risk: "Possible loss at b: all changes since 2026-03-01 03:14:59 UTC", Database: "orders",
 		Advice:  "repair the primary to lose nothing, or accept the loss and promote b",
 		Command: `pharos databases failover orders --to b --reason "…"`,
 	}}

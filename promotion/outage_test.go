@@ -43,7 +43,7 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 			w.kill(cityB)
 			w.kill(remote)
 			w.stop(cityB)
-		}, cityA, []string{down + "city-a accepts no writes", "no majority", "make sure that city-b accepts no writes", "--to city-a"}},
+		}, cityA, []string{down + "city-a accepts no writes", "too few nodes", "make sure that city-b accepts no writes", "--to city-a"}},
 		{"second primary does not wait", func(w *simulation) {
 			w.promoteLate(cityB, false)
 			w.servers[cityB].Fenced = true
@@ -68,7 +68,7 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 		}, cityB, []string{"database-runs-alone", "city-b runs alone"}},
 		{"run has fenced the primary", func(w *simulation) {
 			w.facts.held, w.servers[cityA].Fenced = true, true
-		}, cityB, []string{"database-failover-impossible", "a run holds"}},
+		}, cityB, []string{"database-failover-impossible", "a run is changing"}},
 	} {
 		simulate(t, tc.name, nil, func(w *simulation) {
 			time.Sleep(time.Second)

@@ -52,7 +52,7 @@ func WithGroup(pairs []Status, group register.Status) []Status {
 	return words.Each(pairs, func(s Status) Status {
 		s.Obstacles = slices.Clone(s.Obstacles)
 		if b := s.obstacle(NoMajority); b != nil {
-			b.Detail = "a new group needs all voters, with the same configuration, and waits for " + words.And(group.Missing)
+			b.Detail = "a new group needs all nodes with the role plan, with the same configuration, and waits for " + words.And(group.Missing)
 		}
 		return s
 	})
@@ -135,6 +135,11 @@ func (o Overview) Complement(d *policy.DatabaseStatus) {
 
 // Possible reports whether the replica would be promoted if the primary failed now.
 func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary != "" && o.Down.IsZero() }
+
+// Lossless reports whether the replica at a site has each acknowledged commit, whatever its lag.
+func (o Overview) Lossless(site policy.SiteID) bool {
+	return o.Possible() && site == o.other(o.Primary)
+}
 
 // UnderWay reports whether the primary has just failed and can be replaced, or a member has just
 // been claimed. Services that need the database then recover without an operator.

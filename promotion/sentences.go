@@ -48,11 +48,27 @@ func (o Overview) FailoverText() string {
 func (o Overview) reasons() string {
 	list := words.Each(o.causes(), o.reason)
 	if o.Error != "" {
-		list = append(list, fmt.Sprintf("the claim of %s fails: %s", o.target(), o.Error))
+		list = append(list, fmt.Sprintf("the promotion of %s fails: %s", o.target(), o.Error))
 	} else if o.Outage == NotPromoted {
 		list = append(list, fmt.Sprintf("%s is still a replica, and may be applying its log", o.Primary))
 	}
 	return cmp.Or(strings.Join(list, "; "), "no member is known to work as the primary")
+}
+
+// decisive orders the obstacles of a promotion: an operator must first know whether data is at stake, and
+// whether there is a member to promote.
+var decisive = []Reason{Diverged, Errant, HeldByRun, ReplicaDown, RunsAlone, Restarted, OtherMetro, TooOften, NoMajority}
+
+// decisiveReason returns the first of the reasons why no member is promoted, without errors.
+func (o Overview) decisiveReason() string {
+	causes := o.causes()
+	for _, reason := range decisive {
+		if i := slices.IndexFunc(causes, func(b Obstacle) bool { return b.Reason == reason }); i >= 0 {
+			text, _ := o.describe(causes[i])
+			return text
+		}
+	}
+	return ""
 }
 
 // reason returns an obstacle in words.
@@ -80,7 +96,7 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 		}
 		return site + " runs alone", remedy
 	case NeverInSync:
-		return "the pair was not in sync since the voters formed their group", "the pair is in sync"
+		return "the pair was never seen in sync", "the pair is in sync"
 	case NotInSyncLately:
 		return "the pair was not seen in sync in the last minute", "the pair is in sync"
 	case Restarted:
@@ -92,15 +108,15 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 	case ReplicaDown:
 		return "the replica at " + site + " does not answer", site + " is in sync"
 	case NoMajority:
-		return "the voters have no majority", "a majority of the nodes with the role plan is reachable"
+		return "too few nodes are reachable to decide", "a majority of the nodes with the role plan is reachable"
 	case FewVoters:
-		return "the voters would have no majority without " + site, "a majority of the nodes with the role plan runs outside " + site + " and can check its server"
+		return "too few nodes could decide without " + site, "a majority of the nodes with the role plan runs outside " + site + " and can check its server"
 	case NoVoter:
-		return "no voter reports to this node", "a majority of the nodes with the role plan is reachable"
+		return "no node with the role plan reports to this node", "a majority of the nodes with the role plan is reachable"
 	case Setting:
 		return "the server at " + site + " has a wrong setting", "the setting at " + site + " is corrected"
 	case HeldByRun:
-		return "a run holds the database", "the run has redirected its clients or is rolled back"
+		return "a run is changing the database", "the run has redirected its clients or is rolled back"
 	case OtherMetro:
 		return "the primary is at " + site + ", outside the pair", "a plan has moved it back to " + words.Or(o.Pair)
 	case Observing:

@@ -113,7 +113,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 		if r.Group != nil {
 			continue
 		}
-		p.linef("  %s of %s to %s is %s in step %s%s", r.Kind, r.Objects(), r.To, r.State, r.Step, words.Prefix(": ", r.Problem))
+		p.linef("  %s is %s in step %s%s", api.RunTitle(r), r.State, r.Step, words.Prefix(": ", r.Problem))
 		p.linef("    by %s %s: %s", r.Author, ago(now, r.Started), r.Reason)
 		p.linef("    → pharos plan status %s", r.ID)
 	}

@@ -17,7 +17,7 @@ func TestOpenRunsInStatus(t *testing.T) {
 	wantPage(t, `
 
 PLANS
-  switchover of shop to remote is paused in step sync: orders at remote is behind
+  Switchover of shop to remote is paused in step sync: orders at remote is behind
     by ann 1m ago: CHG-204
     → pharos plan status to-remote-7f3a
 `, func(p *page) { p.openRuns([]plan.Run{run}, noon) })

@@ -33,7 +33,10 @@ func TestPeersCannotForgeLines(t *testing.T) {
 			p.problem(summary.Problem{Title: "t", Advice: forged, Ack: &summary.Ack{Reason: forged}}, now)
 		},
 		"status": func(p *page) {
-			p.status(api.Status{Decision: policy.Status{Now: now, Drains: []policy.DrainStatus{{Key: "site/city-a", Reason: forged}}}})
+			p.status(api.Status{Decision: policy.Status{Now: now, Drains: []policy.DrainStatus{{Key: "site/city-a", Reason: forged}}}}, true)
+		},
+		"cards": func(p *page) {
+			p.cards(summary.Summary{Cards: []summary.Card{{Title: forged, Lines: []string{forged}, Ack: &summary.Ack{Author: forged}}}}, now)
 		},
 		"explain": func(p *page) {
 			p.explanation(policy.Explanation{Now: now, Steps: []string{forged}, Move: &policy.Move{Cause: forged, Start: now}})

@@ -29,6 +29,7 @@ type app struct {
 	socket  string
 	remote  api.Remote
 
+	verbose      bool // status --verbose
 	decidesAlone bool // plan resume --break-glass approvals
 }
 

@@ -21,8 +21,8 @@ func (a *app) statusCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status [SERVICE]",
 		Short: "Show whether all services are up, and the problems with their next step",
-		Long: `Show whether all services are up, the problems grouped by cause with the next
-command, and the sites, services and nodes. With SERVICE, show its endpoints.
+		Long: `Show active runs, whether all services are up, one problem for each cause with
+its next command, and the sites, services and nodes. SERVICE shows its endpoints.
 With --watch, the page is updated every second; with -o json, each update is one
 JSON document.
 
@@ -49,6 +49,7 @@ JSON document.
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh until Ctrl-C")
 	cmd.Flags().BoolVar(&check, "check", false, "print one line for each problem, and exit like a monitoring plugin")
+	cmd.Flags().BoolVarP(&a.verbose, "verbose", "v", false, "show all reasons and consequences of each problem, and the errors of drivers")
 	cmd.MarkFlagsMutuallyExclusive("check", "watch")
 	durationFlag{value: &every}.add(cmd, "every", time.Second, "time between two refreshes of --watch")
 	return cmd
@@ -119,7 +120,7 @@ func (a *app) redrawStatus(s api.Status, service string, unreachable error) erro
 // printStatus prints the status of all services, or the names and endpoints of a service.
 func (a *app) printStatus(s api.Status, service string) error {
 	if service == "" {
-		return a.printResult(s, func(p *page) { p.status(s) })
+		return a.printResult(s, func(p *page) { p.status(s, a.verbose) })
 	}
 	svc, err := findNamed("service", service, s.Decision.Services, func(svc policy.ServiceStatus) string { return string(svc.Service) })
 	if err != nil {

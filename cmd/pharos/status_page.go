@@ -19,10 +19,20 @@ var levelStyles = map[policy.Severity]style{policy.OK: green, policy.Warning: ye
 var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!", policy.Critical: "✕"}
 
 // status prints the verdict and the problems first. Healthy services are only counted, so that it fits on a screen.
-func (p *page) status(s api.Status) {
+func (p *page) status(s api.Status, verbose bool) {
 	now := s.Summary.Now
-	p.verdict(s.Summary, now)
-	p.problems(s.Summary, now)
+	if verbose || len(s.Summary.Cards) == 0 { // a node of release 0.1.0 sends no cards
+		for _, card := range s.Summary.Cards {
+			if card.Run != "" {
+				p.card(card, now)
+				p.linef("")
+			}
+		}
+		p.verdict(s.Summary, now)
+		p.problems(s.Summary, now)
+	} else {
+		p.cards(s.Summary, now)
+	}
 	p.unconfirmed(s.Node)
 	p.observe(s.Observe, now)
 	if len(s.Summary.Sites) > 0 {
@@ -77,6 +87,34 @@ func (p *page) formerData(places []restorer.Status) {
 		p.table(t)
 		p.linef("  Restores have replaced this data. Delete it when you no longer need it.")
 	}
+}
+
+// cards prints the first screen.
+func (p *page) cards(s summary.Summary, now time.Time) {
+	for i, card := range s.Cards {
+		if i > 0 {
+			p.linef("")
+		}
+		p.card(card, now)
+	}
+	if len(s.Problems) > 0 {
+		p.linef("\n%s", p.paint(dim, "For all reasons, consequences and errors, add --verbose."))
+	}
+}
+
+func (p *page) card(card summary.Card, now time.Time) {
+	look, mark, age := levelStyles[card.Level], levelMarks[card.Level], lasting(now, card.Since)
+	if card.Run != "" {
+		mark = "▶"
+	}
+	if card.Ack != nil {
+		look, age = dim, age+", acknowledged by "+card.Ack.Author
+	}
+	p.linef("%s%s", p.paint(look, mark+" "+card.Title), age)
+	for _, line := range card.Lines {
+		p.linef("  %s", line)
+	}
+	p.details("", "", card.Command)
 }
 
 // verdict prints the verdict, with the parts of the problem that it repeats.

@@ -52,7 +52,7 @@ ORDERS
   drain  site/city-a    by bob 2m ago: repair
 
 edge-b1 in city-b · up 1h · 0 zones
-`, func(p *page) { p.status(s) })
+`, func(p *page) { p.status(s, true) })
 }
 
 // TestStatusFitsOnScreen prints a cluster with 200 healthy services.
@@ -61,7 +61,7 @@ func TestStatusFitsOnScreen(t *testing.T) {
 	for i := range s.Summary.Services {
 		s.Summary.Services[i].Level = policy.OK
 	}
-	page := printed(func(p *page) { p.status(s) })
+	page := printed(func(p *page) { p.status(s, true) })
 	if lines := strings.Count(page, "\n"); lines > 24 || !strings.Contains(page, "200 healthy services") {
 		t.Errorf("found %d lines, expected at most 24 with the number of services:\n%s", lines, page)
 	}

@@ -189,7 +189,7 @@ func TestDemoWithDatabase(t *testing.T) {
 	v.start(asNobody)
 	v.run("pharos demo kill city-a city-b", "Only an operator")
 	v.run("echo yes | pharos failover to-remote --reason flood --node edge-r", "Done.")
-	v.run("pharos status --node edge-r", "no replica")
+	v.run("pharos status --verbose --node edge-r", "no replica")
 	v.run("pharos demo revive city-a city-b", whole)
 	v.run("pharos site readmit city-a city-b --reason dry")
 	v.run("pharos failback to-remote --reason dry", "Done.")

@@ -157,7 +157,7 @@ func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) poli
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Since: p.since, Title: "no reachable member accepts writes", Detail: text,
+		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Database: s.Database, Since: p.since, Title: "no reachable member accepts writes", Detail: text,
 	}
 }
 

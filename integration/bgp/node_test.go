@@ -160,7 +160,7 @@ func TestNode(t *testing.T) {
 	t.Logf("load balancer killed → no next hop on both core routers: median %v, worst %v of %d", times[len(times)/2], times[len(times)-1], len(times))
 	for _, page := range []struct{ args, want string }{
 		{"bgp", "low preference on edge-a1"},
-		{"status", "low preference on edge-a1"},
+		{"status --verbose", "low preference on edge-a1"},
 		{"explain pay.shop.example", `edge-a1 +low preference +connection refused`},
 		{"explain pay.shop.example", `edge-b1 +announced`},
 	} {
@@ -196,7 +196,7 @@ func TestNode(t *testing.T) {
 		err = b.Do(func() error { answer, _, err = resolve("portal.shop.example.", "10.2.0.5"); return err })
 		return answer, err
 	})
-	n.shows("all bgp nodes of city-a are drained, edge-a1 by", func() (string, error) { return b.node.Run("status") })
+	n.shows("all bgp nodes of city-a are drained, edge-a1 by", func() (string, error) { return b.node.Run("status", "--verbose") })
 	b.pharos("undrain", "node/edge-a1", "--return-now", "--reason", "done")
 	routed("drain of the node ended", hopA, hopB)
 
@@ -223,7 +223,7 @@ func (p *pharosNode) startWithoutPassword() {
 		return p.Do(func() error { _, _, err := resolve("pay.shop.example.", "10.1.0.5"); return err })
 	})
 	eventually(p.n.t, func() error {
-		if out := p.pharos("status"); !strings.Contains(out, "bgp.key: no such file or directory") {
+		if out := p.pharos("status", "--verbose"); !strings.Contains(out, "bgp.key: no such file or directory") {
 			return fmt.Errorf("expected an alarm about the password:\n%s", out)
 		}
 		return nil

@@ -71,7 +71,7 @@ func TestAnswerFollowsTheRoute(t *testing.T) {
 	n.routed(core, portalA)
 	n.answers(client, portalB)
 	eventually(t, func() error {
-		if out := b.pharos("status"); !strings.Contains(out, "no route to "+portalA+": edge-a1 does not announce it") {
+		if out := b.pharos("status", "--verbose"); !strings.Contains(out, "no route to "+portalA+": edge-a1 does not announce it") {
 			return fmt.Errorf("the status does not name the cause:\n%s", out)
 		}
 		return nil

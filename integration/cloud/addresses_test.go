@@ -33,7 +33,7 @@ func TestAnswersFollowTheAddresses(t *testing.T) {
 	w.must(w.publish("198.18.0.1", "198.18.0.2", "198.18.0.9", "127.0.0.1")) // nothing has 198.18.0.9
 	w.startNodes("metro: city", cloudFirst)
 	w.awaitAnswer("198.18.0.1", "198.18.0.2")
-	t.Log(w.awaitOutput(w.nodes[0], "lb.elb.example resolves to 127.0.0.1", "status"))
+	t.Log(w.awaitOutput(w.nodes[0], "lb.elb.example resolves to 127.0.0.1", "status", "--verbose"))
 
 	w.must(w.publish("198.18.0.3"))
 	w.removeAddresses("198.18.0.1")

@@ -46,7 +46,7 @@ func newStandby(t *testing.T) (w *world, city, cloud *testkit.Node) {
 	city, cloud = w.nodes[0], w.nodes[2]
 	w.awaitAnswer("203.0.113.10")
 	w.awaitOutput(city, `"state": "absent"`, "status", "-o", "json")
-	if out, _ := city.Run("status"); strings.Contains(out, "standby of") || strings.Contains(out, "lb.elb.example") {
+	if out, _ := city.Run("status", "--verbose"); strings.Contains(out, "standby of") || strings.Contains(out, "lb.elb.example") {
 		t.Errorf("found an alarm for a name that the plan creates:\n%s", out)
 	}
 	testkit.Eventually(t, func() error { _, err := cloud.Run("switchover", "to-cloud", "--dry-run"); return err })

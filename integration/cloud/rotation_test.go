@@ -106,14 +106,14 @@ func TestTenMinutesWithoutResolver(t *testing.T) {
 		const alarm = "can't be resolved"
 		w.must(w.unbound.Kill())
 		time.Sleep(4 * time.Minute)
-		if out, _ := w.nodes[0].Run("status"); strings.Contains(out, alarm) {
+		if out, _ := w.nodes[0].Run("status", "--verbose"); strings.Contains(out, alarm) {
 			t.Errorf("found an alarm after 4 minutes:\n%s", out)
 		}
 		time.Sleep(6 * time.Minute)
-		t.Log(w.awaitOutput(w.nodes[0], alarm, "status"))
+		t.Log(w.awaitOutput(w.nodes[0], alarm, "status", "--verbose"))
 		w.startResolver()
 		testkit.Until(t, "the alarm is resolved", func() bool {
-			out, err := w.nodes[0].Run("status")
+			out, err := w.nodes[0].Run("status", "--verbose")
 			return err == nil && !strings.Contains(out, alarm)
 		})
 	})

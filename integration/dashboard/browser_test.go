@@ -226,6 +226,18 @@ func (b *tab) shows(selector, want string) {
 	})
 }
 
+// folds waits until the folded details of a card contain a string. They stay folded.
+func (b *tab) folds(selector, want string) {
+	b.t.Helper()
+	script := fmt.Sprintf("[...document.querySelectorAll(%q)].map((e) => e.textContent).join()", selector+" details.all")
+	testkit.Within(b.t, patience, func() error {
+		if got, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string](script)); !strings.Contains(got, want) {
+			return fmt.Errorf("the details of %s have %q, want %q", selector, got, want)
+		}
+		return nil
+	})
+}
+
 // firstPaint returns the milliseconds until the first contentful paint of a tab.
 func (d *demo) firstPaint(b *tab) (ms float64) {
 	d.t.Helper()

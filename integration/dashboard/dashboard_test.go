@@ -278,8 +278,12 @@ func TestRunOfAPlan(t *testing.T) {
 	b.shows("#dialog h2", "Confirm to-remote-")
 	b.do(chromedp.KeyEvent(kb.Enter), chromedp.Click(chromedp.CSS("#dialog .cancel"))) // Enter must not accept the loss
 	b.shows("#runs", "Waits for a confirmation")
-	b.shows("#runs", "pharos plan resume to-remote-")
-	b.shows("#verdict .next", "pharos plan resume to-remote-") // a second run would replace this one
+	b.shows("#runs .next", "pharos plan resume to-remote-")
+	b.shows("#runs", "shop is unreachable")
+	b.shows("#verdict", "shop is unreachable")
+	d.until("only the run has a next step", func() bool { // a second run would replace this one
+		return eval[bool](b, "document.querySelector('#verdict :is(.next, .check)') === null")
+	})
 	b.do(chromedp.Click(chromedp.CSS("#runs .button")))
 	b.shows("#dialog", "Data loss: photos")
 	b.do(chromedp.Click(chromedp.CSS("#dialog [name=confirm]")), chromedp.Click(chromedp.CSS("#dialog button.danger")))

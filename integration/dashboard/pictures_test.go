@@ -35,8 +35,9 @@ func TestPictures(t *testing.T) {
 	b.shows("#data", "automatic failover possible")
 	d.pharos("demo", "kill", "city-a")
 	b.shows("#verdict.warning", "Answered from city-b")
-	b.shows("#problems", "no data was lost")
-	b.shows("#problems", "now copied from city-b")
+	b.shows("#problems", "shopdb failed over without a loss")
+	b.folds("#problems", "no data was lost")
+	b.folds("#problems", "now copied from city-b")
 	b.shows("#loss", "s of uploads")
 	b.smallPicture(filepath.Join(folder, "dashboard.png"))
 

@@ -35,14 +35,16 @@ func TestFirstScreen(t *testing.T) {
 	d.pharos("demo", "kill", "city-a")
 	const cause = `[id="problem/site/city-a"]`
 	lost := []string{"#verdict h2", "#loss", cause + " h3", cause + " .command"}
-	b.shows(cause, "Neither its nodes nor its endpoints respond")
+	b.folds(cause, "Neither its nodes nor its endpoints respond")
+	b.shows(cause, "city-a is down")
 	b.shows("#verdict", "All 40 services are up, ")
 	b.firstScreen("40-lost", lost...)
 	d.write("pharos.yaml", one)
 	d.pharos("reload", "--node", "edge-r")
 	d.pharos("reload", "--node", "edge-b")
 	d.until("the other services are gone", func() bool { return eval[int](b, "rows.children.length") == 40-more })
-	b.shows(cause, "Neither its nodes nor its endpoints respond")
+	b.folds(cause, "Neither its nodes nor its endpoints respond")
+	b.shows(cause, "city-a is down")
 	d.until("both nodes have the configuration", func() bool { return !strings.Contains(b.text("#problems"), "different") })
 	b.firstScreen("1-lost", lost...)
 }
@@ -97,7 +99,7 @@ func (d *demo) abortSwitchover(b *tab) {
 
 	d.run("curl", "--silent", "--fail-with-body", "--unix-socket", d.socket("edge-r"), "--json", `{"kind":"switchover","reason":"CHG-1"}`, "http://node/v1/plans/to-remote/runs")
 	b.shows("#runs", "Writes are blocked since")
-	b.shows("#runs li:last-child", "protect")
+	b.shows("#runs .steps li:last-child", "protect")
 	b.picture("screenshots/run.png")
 	b.do(chromedp.Click(chromedp.CSS(`#runs a[href*="abort"]`)))
 	b.shows("#dialog", "Undoes all steps")

@@ -127,7 +127,7 @@ type failure struct {
 	cause  func(s *subject)
 	want   func(m map[string]lag.Member, elapsed float64) error
 	repair func(s *subject) // nil: the next failure follows from this one
-	status []string         // texts of 'pharos status'
+	status []string         // texts of 'pharos status --verbose'
 }
 
 // near returns an error if a lag is unknown or differs from the true one.
@@ -341,7 +341,7 @@ func TestFailures(t *testing.T) {
 				s.common(f.site), show(m[f.site].Received), show(m[f.site].Applied), m[f.site].Reason)
 		}
 		testkit.Eventually(t, func() error {
-			out, err := e.Run("status")
+			out, err := e.Run("status", "--verbose")
 			for _, text := range f.status {
 				if err == nil && !strings.Contains(out, text) {
 					err = fmt.Errorf("%s: found no %q in the status:\n%s", f.name, text, out)

@@ -12,7 +12,7 @@ import (
 func (c *cluster) alarm(raised bool, text string) {
 	c.t.Helper()
 	testkit.Eventually(c.t, func() error {
-		out, err := c.pharos("remote", "", "status")
+		out, err := c.pharos("remote", "", "status", "--verbose")
 		if out == "" || strings.Contains(strings.Join(strings.Fields(out), " "), text) != raised {
 			return fmt.Errorf("expected the alarm %q: %t, found %v\n%s", text, raised, err, out)
 		}

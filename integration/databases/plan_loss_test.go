@@ -177,7 +177,7 @@ func promoteByHand(t *testing.T, c *cluster, e engineOfPlan, site string, kind .
 	e.sql(site, e.statements.promote)
 	text := site + " was promoted outside a plan. To keep its data, and replace that of "
 	testkit.Eventually(t, func() error {
-		out, err := c.pharos(site, "", "status")
+		out, err := c.pharos(site, "", "status", "--verbose")
 		if !strings.Contains(out, text) || !strings.Contains(out, "pharos "+strings.Join(kind, " ")) {
 			err = fmt.Errorf("found no %q with the command %q, %v, in\n%s", text, kind, err, out)
 		}

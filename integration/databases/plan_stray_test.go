@@ -36,7 +36,7 @@ func testPassedFence(t *testing.T, c *cluster, e engineOfPlan) {
 		}
 	}
 	testkit.Eventually(t, func() error {
-		if out, _ := c.pharos("remote", "", "status"); !strings.Contains(out, "lost data: orders at city-a") {
+		if out, _ := c.pharos("remote", "", "status", "--verbose"); !strings.Contains(out, "lost data: orders at city-a") {
 			return fmt.Errorf("found no alarm in\n%s", out)
 		}
 		return nil

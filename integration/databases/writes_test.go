@@ -42,7 +42,7 @@ func TestVerdictFollowsWrites(t *testing.T) {
 		t.Helper()
 		began := time.Now()
 		testkit.Eventually(t, func() error {
-			out, err := e.Run("status")
+			out, err := e.Run("status", "--verbose")
 			if err == nil && !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
 				err = fmt.Errorf("found no %q in the status:\n%s", text, out)
 			}

@@ -165,7 +165,7 @@ func TestSoakBackupFreeze(t *testing.T) {
 	t.Log("the guest is paused while it is frozen")
 	b.during(procThaw, func() { b.hv.Virsh("suspend", "db") })
 	b.expect(0, "replication points db", "crash-consistent: the freeze may have ended too early")
-	b.await("status", "file systems of the machine db may be frozen")
+	b.await("status --verbose", "file systems of the machine db may be frozen")
 	b.hv.Virsh("resume", "db")
 	b.awaitThaw(time.Now())
 
@@ -281,7 +281,7 @@ func TestSoakBackupHosts(t *testing.T) {
 	one.Virsh("undefine", "db", "--checkpoints-metadata")
 	one.DefineXML(fmt.Sprintf(bareMachine, "db", ""))
 	a.m.Start()
-	a.await("status", "the machine db runs on a and b")
+	a.await("status --verbose", "the machine db runs on a and b")
 	one.Virsh("destroy", "db")
 	a.await("replication status db", "in sync", "copied by b")
 }

@@ -104,7 +104,7 @@ func TestBackupOfStoppedMachine(t *testing.T) {
 	if missed := b.check("vault", "*").Missed(); missed != 128<<10 {
 		t.Errorf("the full run found %d bytes, expected one block", missed)
 	}
-	b.expect(0, "status", "Earlier recovery points of db may lack changes")
+	b.expect(0, "status --verbose", "Earlier recovery points of db may lack changes")
 	if log, _ := os.ReadFile(hv.Dir + "/db.console"); len(log) > 0 || m.State() != "shut off" {
 		t.Errorf("the machine is %s, and its guest has printed %q", m.State(), log)
 	}

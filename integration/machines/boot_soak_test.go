@@ -129,12 +129,12 @@ func TestSoakDamagedBlock(t *testing.T) {
 	earlier := stored.Points[1].ShownTime().UTC().Format(time.DateTime)
 
 	damaged := s.repair()
-	s.await("status", "disk vdb of web has a damaged block", earlier)
+	s.await("status --verbose", "disk vdb of web has a damaged block", earlier)
 	s.readChange() // the guest has run until now
-	s.await("status", "is paused: a block of vdb is damaged")
+	s.await("status --verbose", "is paused: a block of vdb is damaged")
 	s.Kill()
 	s.Start()
-	t.Log(s.await("status", "is paused: a block of vdb is damaged"))
+	t.Log(s.await("status --verbose", "is paused: a block of vdb is damaged"))
 	s.web.AwaitState("paused") // the node has resumed it once, because its own absence may have paused it
 	for range 20 {
 		if time.Sleep(200 * time.Millisecond); s.web.State() != "paused" {
@@ -213,7 +213,7 @@ func TestSoakFullPoolAndCrash(t *testing.T) {
 	s.expect(0, "reload")
 	s.awaitPlace(func(p restorer.Status) bool { return p.Host.Pools["small"].Free > 0 })
 	s.repair()
-	s.await("status", "its pool is nearly full")
+	s.await("status --verbose", "its pool is nearly full")
 
 	s.web.Kill()
 	s.Kill()

@@ -133,9 +133,9 @@ func TestGuestOutlastsStoreAndNode(t *testing.T) {
 	if former := s.hv.Machine("web.before-" + task.Run); task.Former != former.Name || former.Image("vdb") != source {
 		t.Errorf("found the former machine %q, expected %s with its disks", task.Former, former.Name)
 	}
-	s.await("status", "DEPEND ON A STORE", "vault is unavailable", task.Former)
+	s.await("status --verbose", "DEPEND ON A STORE", "vault is unavailable", task.Former)
 	s.readChange()
-	t.Log(s.await("status", "is paused: vault is unavailable"))
+	t.Log(s.await("status --verbose", "is paused: vault is unavailable"))
 
 	s.Kill()
 	s.admit.Store(nil)

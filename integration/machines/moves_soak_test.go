@@ -77,7 +77,7 @@ func TestSoakFailoverOfMachines(t *testing.T) {
 	for _, name := range s.names {
 		s.city.hv.Machine(name).AwaitState("paused")
 	}
-	t.Log(s.remote.await("status", "replaced machine web-1 ran on hv-a1"))
+	t.Log(s.remote.await("status --verbose", "replaced machine web-1 ran on hv-a1"))
 	s.expectAutostart(s.city, "disable")
 
 	c := s.startCustomer()

@@ -210,7 +210,7 @@ func (s *twoSites) switchOver(c *customer) {
 	console := s.city.hv.Dir + "/" + replaced.Name + ".console" // the hosts share their files, and the restored machine has this one
 	must(s.t, os.Rename(console, s.city.hv.Dir+"/restored.console"))
 	replaced.Start().AwaitState("paused")
-	s.remote.await("status", "replaced machine "+replaced.Name+" ran on hv-a1, and is paused")
+	s.remote.await("status --verbose", "replaced machine "+replaced.Name+" ran on hv-a1, and is paused")
 }
 
 func TestSwitchoverOfMachine(t *testing.T) {

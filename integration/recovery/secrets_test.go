@@ -413,7 +413,7 @@ func (s *secretNode) unseen(texts []string) []string {
 
 func (s *secretNode) runCommands() {
 	for _, command := range []string{
-		"status", "databases", "bgp", "replication status", "alarm list", "audit list", "cluster status", "explain www.shop.example",
+		"status", "status --verbose", "databases", "bgp", "replication status", "alarm list", "audit list", "cluster status", "explain www.shop.example",
 		"switchover away --dry-run", "databases compare orders", "check --node a1 --diff pharos.yaml", "reload",
 		"replication compare photos --config pharos.yaml --node a1", "replication restore vms --to restored --config pharos.yaml --node a1",
 	} {
@@ -421,7 +421,7 @@ func (s *secretNode) runCommands() {
 			s.t.Errorf("pharos %s: %s", command, out)
 		}
 	}
-	for _, path := range strings.Fields(`/ /explain/shop /explain/queue /metrics /v1/status /v1/summary /v1/cluster /v1/events /v1/audit /v1/replication /v1/plans`) {
+	for _, path := range strings.Fields(`/ /explain/shop /explain/queue /metrics /v1/status /v1/summary /v1/findings /v1/cluster /v1/events /v1/audit /v1/replication /v1/plans`) {
 		s.get(path)
 	}
 	s.searchLog()

@@ -91,7 +91,7 @@ func TestApplicationUsesItsCopy(t *testing.T) {
 		testkit.Eventually(t, func() error { _, err := os.Stat(filepath.Join(dir, "at-b", name)); return err })
 	}
 	copied("3/3f/first.png")
-	awaitOutput(t, a, "status", "folder of images at b is not ready", "chown -R www-data: "+dir+"/at-b on b")
+	awaitOutput(t, a, "status --verbose", "folder of images at b is not ready", "chown -R www-data: "+dir+"/at-b on b")
 	awaitOutput(t, b, "doctor stores", "failed folder of images", "belongs to daemon, so www-data could not write")
 
 	shell(t, "root", dir, "chown www-data: at-b")

@@ -20,7 +20,7 @@ const (
 var stalledWork = map[string]string{
 	"plan":      "if a run of a plan makes no progress, stop this node so that another node continues it",
 	"replicate": "if a copy makes no progress, stop this node so that another node continues it",
-	"promotion": "databases fail over only while a majority of the voters works: check pharos databases on the other voters",
+	"promotion": "databases fail over only while a majority of the nodes with the role plan works: check pharos databases on the others",
 }
 
 var descPanics = desc("panics_total", "Panics that did not end the process, by part.", "part")

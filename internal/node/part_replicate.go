@@ -15,7 +15,6 @@ import (
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
-	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -133,10 +132,6 @@ func (n *Node) Replication(context.Context) ([]replication.Status, error) {
 	all := n.newestReplication(n.replicator.Status())
 	n.replicator.AddKeys(all, n.recoveryKeys())
 	return all, nil
-}
-
-func (n *Node) followingDatasets() []policy.DatasetStatus {
-	return words.Each(replication.Followed(n.newestReplication(n.replicator.Status())), replication.Following.Fact)
 }
 
 // newestReplication replaces states of this node by newer states from the reports of the others.

@@ -9,12 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // nodeState is the state of the node at a moment, except its decision.
@@ -137,9 +140,15 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	}
 	runs, _ := n.plans.Runs(ctx) // fails only while the node stops
 	databases := n.databaseStates(ctx, runs)
+	own := summary.NodeReport{
+		Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms(), FailingOver: n.failingOver(),
+		Databases: databases, Runs: api.ActiveRuns(runs, decision.Now),
+	}
+	datasets := n.newestReplication(n.replicator.Status())
+	own.Datasets, own.Copies = words.Each(replication.Followed(datasets), replication.Following.Fact), copiesOf(n.databases(), datasets, n.state().running.settings.Plans.Plans)
 	runs = slices.DeleteFunc(runs, func(r plan.Run) bool { return r.State.Final() })
 	plan.MarkBlocked(decision.Services, runs)
-	reports := []summary.NodeReport{{Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms(), FailingOver: n.failingOver(), Databases: databases, Datasets: n.followingDatasets()}}
+	reports := []summary.NodeReport{own}
 	for node, r := range n.reports.all() {
 		report := summary.NodeReport{Node: node, Version: r.Version}
 		if slices.ContainsFunc(decision.Members, func(m policy.MemberStatus) bool { return m.Node == node && m.Reachable }) {
@@ -152,7 +161,33 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 			}
 		}
 	}
-	return api.Status{Summary: summary.New(decision, reports), Decision: decision, Runs: runs}, nil
+	return api.Status{Summary: summary.New(decision, reports), Decision: decision, Runs: runs, Reports: reports}, nil
+}
+
+// copiesOf returns the copies of the data that services need.
+func copiesOf(databases []lag.Status, datasets []replication.Status, plans []plan.Plan) (list []summary.Copy) {
+	for _, d := range databases {
+		for _, m := range d.Members {
+			if m.Role != database.Primary {
+				list = append(list, summary.Copy{Name: d.Database, Site: policy.SiteID(m.Site), CompleteTo: m.CompleteTo})
+			}
+		}
+	}
+	for _, p := range plans {
+		for i, d := range slices.Concat(p.Datasets, p.Restorable) {
+			c := summary.Copy{Name: d.Name, Services: p.Services, Site: p.To}
+			for _, s := range datasets {
+				usable := i >= len(p.Datasets) || s.Target == d.StoreAt(string(p.To)) // a backup is read from any store
+				if s.Dataset == d.Name && usable && s.CompleteTo.After(c.CompleteTo) {
+					c.CompleteTo = s.CompleteTo
+				}
+			}
+			if d.DatabaseName() == "" && !p.InPlace() {
+				list = append(list, c)
+			}
+		}
+	}
+	return list
 }
 
 // ownAlarms returns the alarms of the node's parts.

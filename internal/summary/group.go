@@ -17,6 +17,8 @@ type Effect struct {
 	Error string           `json:"error,omitempty"` // the raw error of the warning
 	Code  policy.AlarmCode `json:"code,omitempty"`  // of the warning; "" for a state
 	Cause string           `json:"cause,omitempty"` // of the warning
+
+	database string // of the warning; see policy.AlarmStatus
 }
 
 // group turns the warnings that a failed site explains into effects of that site's problem, and
@@ -33,7 +35,7 @@ func (v *view) group(all []Problem) []Problem {
 			p.Provisional = p.Provisional && p.Code == policy.AlarmServiceDown
 			list = append(list, p)
 		case i >= 0:
-			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Brief(), Error: p.Error, Code: p.Code, Cause: p.Cause})
+			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Brief(), Error: p.Error, Code: p.Code, Cause: p.Cause, database: p.database})
 		case !v.partOfRun(p):
 			list = append(list, p)
 		}

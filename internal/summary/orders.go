@@ -137,7 +137,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			p := Problem{
 				Code: f.Code, Cause: string(r.Node) + "/" + f.Cause, Severity: policy.Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
 				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail, Error: f.Error,
-				dependsOn: f.DependsOn, database: f.Database, Provisional: len(f.DependsOn) > 0, Ending: f.Ending,
+				reason: f.Reason, risk: f.Risk, dependsOn: f.DependsOn, database: f.Database, Provisional: len(f.DependsOn) > 0, Ending: f.Ending,
 			}
 			if f.Severity == policy.Critical { // a report of another node may have any value
 				p.Severity = policy.Critical

@@ -120,12 +120,14 @@ func (v *view) lostSites() []Problem {
 	if len(lost) == 0 {
 		return nil
 	}
-	p.explains = lost
+	p.explains, p.sites = lost, lost
 	p.Title = fmt.Sprintf("%s %s declared lost", words.And(lost), words.Plural(len(lost), "is", "are"))
 	p.Advice = fmt.Sprintf("No votes from there count and no endpoint there gets traffic until you readmit %s.", words.Plural(len(lost), "it", "them"))
 	if len(back) > 0 {
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: back, Clear: true}
+		p.caveat = fmt.Sprintf("%s %s reachable again. Readmit %s once repaired: that moves no traffic.", words.And(back), words.Plural(len(back), "is", "are"), words.Plural(len(back), "it", "them"))
 	} else {
+		p.caveat = fmt.Sprintf("Readmit %s reachable and repaired.", words.Plural(len(lost), "it once it is", "them once they are"))
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("Do so once %s reachable and repaired.", words.Plural(len(lost), "it is", "they are")))
 	}
 	return []Problem{p}
@@ -134,7 +136,7 @@ func (v *view) lostSites() []Problem {
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
 	for _, s := range v.sites {
-		p := Problem{Code: policy.AlarmSiteUnreachable, Cause: "site/" + string(s.Site), Severity: policy.Warning, Site: s.Site}
+		p := Problem{Code: policy.AlarmSiteUnreachable, Cause: "site/" + string(s.Site), Severity: policy.Warning, Site: s.Site, sites: []policy.SiteID{s.Site}}
 		failure, is := failed[s.Site]
 		switch {
 		case s.State == SiteLost: // see lostSites
@@ -156,13 +158,15 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
 			}
 			if s.Endpoints > 0 && s.Up == s.Endpoints {
-				p.Advice = addSentence(p.Advice, "Its endpoints are up, so no traffic moves.")
+				p.caveat = "Its endpoints are up, so no traffic moves."
+				p.Advice = addSentence(p.Advice, p.caveat)
 			}
 		default:
 			continue
 		}
 		if s.State == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
-			p.Advice = addSentence(p.Advice, "Quorum at risk: if one more site fails, automatic failover stops.")
+			const atRisk = "Quorum at risk: if one more site fails, automatic failover stops."
+			p.Advice, p.caveat = addSentence(p.Advice, atRisk), addSentence(p.caveat, atRisk)
 		}
 		p.Provisional = p.Site != "" && p.Stage < 2
 		// While an endpoint or a node of a site works, the faults of its databases and stores have other causes.
@@ -229,7 +233,7 @@ func (v *view) lostQuorum() []Problem {
 	}
 	gone, since := v.unreachableSites()
 	p := Problem{
-		Code: policy.AlarmQuorumLost, Cause: "quorum", Severity: policy.Warning, Since: since,
+		Code: policy.AlarmQuorumLost, Cause: "quorum", Severity: policy.Warning, Since: since, sites: gone,
 		Title: "Quorum lost", Detail: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
 		Advice: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
 	}
@@ -321,7 +325,6 @@ func (v *view) downServices() []Problem {
 
 // adviseAnswers sets the next step for services whose answers do not work.
 func (v *view) adviseAnswers(p *Problem, down []Service) {
-	p.Advice = addSentence(p.Advice, "The last answers stay in DNS.")
 	p.Command = explain(down) // New replaces the command if there is an order
 	// No order for its answers helps a service whose database is down.
 	if rest := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return s.follows != nil && s.override == "" }); len(rest) > 0 {
@@ -331,20 +334,21 @@ func (v *view) adviseAnswers(p *Problem, down []Service) {
 	}
 	if len(v.failingOver) > 0 && (p.next == nil || p.next.Kind == policy.KindActiveMetro) { // another metro would lose data
 		p.next, p.Command = nil, "pharos databases"
-		p.Advice = addSentence(p.Advice, fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", shorten(v.failingOver)))
+		p.caveat = addSentence(p.caveat, fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", shorten(v.failingOver)))
 	} else if c := v.drainedStandby(down[0]); c != nil && down[0].follows == nil && p.next == nil && len(v.rejected) == 0 {
 		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
-		p.Advice = addSentence(p.Advice, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
+		p.caveat = addSentence(p.caveat, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if len(v.rejected) > 0 {
-		p.Advice = addSentence(p.Advice, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
+		p.caveat = addSentence(p.caveat, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
 	}
 	if v.allFail {
-		p.Advice = addSentence(p.Advice, "All health checks fail, so the network of the nodes may be the cause.")
+		p.caveat = addSentence(p.caveat, "All health checks fail, so the network of the nodes may be the cause.")
 	}
 	if p.movesTraffic() {
-		p.Advice = addSentence(p.Advice, v.orderEffect(*p.next, down))
+		p.caveat = addSentence(p.caveat, v.orderEffect(*p.next, down))
 	}
+	p.Advice = addSentence(addSentence(p.Advice, "The last answers stay in DNS."), p.caveat)
 	if p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.Advice = addSentence(p.Advice, "Pharos never moves traffic to another metro by itself.")
 	}
@@ -485,7 +489,10 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem
 		item := Item{Cause: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
 		for _, c := range s.Cells {
 			if c.State != Up && v.site(c.Site).Metro == s.Metro {
-				item.Since = latest(item.Since, c.Since)
+				item.Since, p.lacks = latest(item.Since, c.Since), append(p.lacks, c.Site)
+			}
+			if v.siteState(*v.site(c.Site)) == SiteDrained && !slices.Contains(p.sites, c.Site) {
+				p.sites = append(p.sites, c.Site)
 			}
 		}
 		if item.Text == "" {

@@ -87,5 +87,5 @@ func (v *view) orderEffect(o policy.Order, down []Service) string {
 	case len(stranded) > 0:
 		return addSentence(text, fmt.Sprintf("The command is for %s alone. Repeat it for each service that is up in %s.", service, o.Metro))
 	}
-	return fmt.Sprintf("The command is for %s alone, because other services are up. Repeat it for each service below.", service)
+	return fmt.Sprintf("The command is for %s alone, because other services are up. Repeat it for each service that is down.", service)
 }

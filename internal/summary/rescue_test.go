@@ -97,8 +97,8 @@ func TestNoOtherMetroDuringAnAutomaticFailover(t *testing.T) {
 	st := threeSites(1)
 	fail(&st, "city-a", "503")
 	fail(&st, "city-b", "503")
-	if p := New(st, nil).Problems[0]; !strings.HasPrefix(p.Command, "pharos failover") {
-		t.Errorf("found %s, expected a failover", p.Command)
+	if p := New(st, nil).Problems[0]; !strings.HasPrefix(p.Command, "pharos redirect") {
+		t.Errorf("found %s, expected another metro", p.Command)
 	}
 	p := New(st, []NodeReport{{Node: st.Node, FailingOver: []string{"orders"}}}).Problems[0]
 	if p.Command != "pharos databases" || !strings.HasSuffix(p.Advice, "An automatic failover of orders is under way: wait a few seconds.") {

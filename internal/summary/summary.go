@@ -23,7 +23,8 @@ type Summary struct {
 	Node      policy.NodeID           `json:"node"`
 	Site      policy.SiteID           `json:"site"`
 	Verdict   Verdict                 `json:"verdict"`
-	Problems  []Problem               `json:"problems"` // the most severe first
+	Cards     []Card                  `json:"cards,omitempty"` // the first screen
+	Problems  []Problem               `json:"problems"`        // the most severe first
 	Quorum    Quorum                  `json:"quorum"`
 	Sites     []Site                  `json:"sites"`
 	Nodes     []Node                  `json:"nodes"`
@@ -79,6 +80,12 @@ type Problem struct {
 	explains  []policy.SiteID // the failed sites that it reports
 	dependsOn []policy.SiteID // see policy.AlarmStatus
 	database  string          // see policy.AlarmStatus
+
+	// These are for its card.
+	reason, risk string          // see policy.AlarmStatus
+	caveat       string          // the part of Advice that matters for the next step, if that is not all of it
+	sites        []policy.SiteID // that are down, unreachable or drained, and so explain other problems
+	lacks        []policy.SiteID // whose endpoints would give the redundancy
 
 	next *policy.Order // Command in other words; nil if there is none or it is no order
 	run  *Run          // that Command starts instead of next; nil if there is no plan for it
@@ -308,14 +315,24 @@ const (
 
 // NodeReport is the newest report of a node about itself.
 type NodeReport struct {
-	Node    policy.NodeID
-	Version string
-	Faults  []policy.AlarmStatus
+	Node    policy.NodeID        `json:"node"`
+	Version string               `json:"version"`
+	Faults  []policy.AlarmStatus `json:"faults,omitempty"`
 	// FailingOver has the databases whose automatic failover is under way.
-	FailingOver []string
-	// Databases combines the findings of all nodes. Only the report of this node has it, like Datasets.
-	Databases []policy.DatabaseStatus
-	Datasets  []policy.DatasetStatus
+	FailingOver []string `json:"failing_over,omitempty"`
+	// Databases combines the findings of all nodes. Only the report of this node has it, like the fields below.
+	Databases []policy.DatabaseStatus `json:"databases,omitempty"`
+	Datasets  []policy.DatasetStatus  `json:"datasets,omitempty"`
+	Copies    []Copy                  `json:"copies,omitempty"`
+	Runs      []ActiveRun             `json:"runs,omitempty"`
+}
+
+// Copy is a replica of a database, or the copy of a dataset that a plan would use at a site.
+type Copy struct {
+	Name       string             `json:"name"`
+	Services   []policy.ServiceID `json:"services,omitempty"` // that move with a dataset
+	Site       policy.SiteID      `json:"site"`
+	CompleteTo time.Time          `json:"complete_to,omitzero"` // it has all earlier changes; zero if that is unknown
 }
 
 // New returns the summary of a cluster. reports has the last report of each node that sent any,
@@ -337,6 +354,10 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	}
 	s.acknowledge(st)
 	s.Verdict = v.verdict(s)
+	s.Cards = v.cards(s)
+	if i := slices.IndexFunc(s.Cards, func(c Card) bool { return c.Run != "" && slices.Contains(c.Covers, s.Verdict.Cause) }); i >= 0 {
+		s.Verdict.Check, s.Verdict.Command = "", s.Cards[i].Command // an operator has decided
+	}
 	return s
 }
 

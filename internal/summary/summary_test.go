@@ -551,7 +551,7 @@ func TestHealthyServicesStay(t *testing.T) {
 				}
 			}
 		}
-		if v := New(st, nil).Verdict; v.Command != want || !strings.Contains(v.Text, "Repeat it for each service below.") {
+		if v := New(st, nil).Verdict; v.Command != want || !strings.Contains(v.Text, "Repeat it for each service that is down.") {
 			t.Errorf("found %+v, expected %s", v, want)
 		}
 	}

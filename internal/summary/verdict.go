@@ -112,6 +112,5 @@ func (v *view) check(p Problem) string {
 	if v.decides() || len(gone) == 0 || !p.movesTraffic() {
 		return ""
 	}
-	return fmt.Sprintf("If only the links of %s are down, %s still %s users. Call someone there before you fail over.",
-		policy.SiteID(v.ownSite), words.And(gone), words.Plural(len(gone), "serves", "serve"))
+	return fmt.Sprintf("Call someone there before you fail over: if only the links failed, %s users.", words.Plural(len(gone), "it still serves", "they still serve"))
 }

@@ -23,6 +23,8 @@ type view struct {
 	failingOver []string        // see NodeReport
 	databases   []policy.DatabaseStatus
 	datasets    []policy.DatasetStatus
+	copies      []Copy
+	runs        []ActiveRun
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
@@ -48,7 +50,7 @@ func newView(st policy.Status, reports []NodeReport) *view {
 	}
 	for _, r := range reports {
 		v.databases = append(v.databases, words.Each(r.Databases, v.judged)...)
-		v.datasets = append(v.datasets, r.Datasets...)
+		v.datasets, v.copies, v.runs = append(v.datasets, r.Datasets...), append(v.copies, r.Copies...), append(v.runs, r.Runs...)
 	}
 	v.services = slices.Grow(v.services, len(st.Services))
 	for i := range st.Services {

@@ -38,6 +38,8 @@ func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
 		case fails:
 			out.unwritable = append(out.unwritable, &v.databases[i])
+		case needs && d.Fenced: // by a restore or a failover, before the measurements show it
+			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
 		case writes && d.Writes.State == policy.WritesUnknown:
 			out.Unmeasured = append(out.Unmeasured, d.Database)
 		}
@@ -109,6 +111,7 @@ func (v *view) adviseWrites(p *Problem, down []Service) {
 		p.Command = "pharos plan status " + d.Run
 	case slices.Contains(v.failingOver, d.Database):
 		p.Advice = fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", d.Database)
+		p.caveat = p.Advice
 	}
 }
 

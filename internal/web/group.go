@@ -36,6 +36,7 @@ func (s *state) groupRun(g plan.GroupRun) runData {
 	d := runData{
 		ID: g.ID, Mark: "order", Title: fmt.Sprintf("%s of group %s: %s, %s", g.Kind, g.Plan, g.State, g.Progress()), For: s.since(g.Started),
 		By: g.Author, Reason: g.Reason, Next: s.groupStep(g), Group: true,
+		moved: g.Count(func(r *plan.Run) bool { return !r.State.Final() && r.Moved.IsZero() }) == 0,
 	}
 	var blocked []string
 	for _, r := range g.Runs {

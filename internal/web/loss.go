@@ -10,7 +10,6 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // lossData is the data that a database or a dataset would lose in a failover now.
@@ -26,6 +25,9 @@ const noise = 5 * time.Second
 func (s *state) losses() []lossData {
 	var best []dataCopy
 	for _, c := range s.copies() {
+		if !c.database && slices.ContainsFunc(best, func(b dataCopy) bool { return b.name == c.name && b.database && !s.gone(b.to) }) {
+			continue // the backup of a database, whose replica is the better copy
+		}
 		if s.gone(c.to) {
 			c.rpo, c.complete = nil, time.Time{}
 		}
@@ -46,8 +48,6 @@ func (s *state) loss(c dataCopy) lossData {
 	switch {
 	case s.gone(c.to):
 		return lossData{"", c.name, "has no reachable copy"}
-	case c.database && !s.gone(c.from) && slices.ContainsFunc(s.Failovers, c.isInPair):
-		return lossData{"none of", c.name, "at " + c.target}
 	case c.rpo != nil && (!s.gone(c.from) || c.complete.IsZero()):
 		return lossData{c.format(*c.rpo) + " of", c.name, "at " + c.target}
 	case c.complete.IsZero():
@@ -56,11 +56,6 @@ func (s *state) loss(c dataCopy) lossData {
 		return lossData{"changes of", c.name, "after " + s.clock(c.complete)}
 	}
 	return lossData{"changes of", c.name, "after " + c.complete.UTC().Format(clockFormat)}
-}
-
-// isInPair reports whether a replica has each acknowledged commit: an automatic failover to it is possible now.
-func (c dataCopy) isInPair(o promotion.Overview) bool {
-	return o.Database == c.name && o.Possible() && slices.Contains(o.Pair, policy.SiteID(c.to))
 }
 
 // gone reports whether a site is unreachable, down or lost.

@@ -171,6 +171,14 @@ func (s *state) copies() []dataCopy {
 
 func isPrimary(m lag.Member) bool { return m.Role == "primary" }
 
+// lagOrNone formats the loss of a synchronous replica, or its goal.
+func lagOrNone(d time.Duration) string {
+	if d == 0 {
+		return "none"
+	}
+	return words.Lag(d)
+}
+
 // replicas returns the copies of a database.
 func (s *state) replicas(d lag.Status) []dataCopy {
 	var primary string
@@ -185,6 +193,9 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		c := dataCopy{
 			database: true, format: words.Lag, name: d.Database, target: m.Site, from: primary, to: m.Site, goal: d.RPO, rpo: m.Received, complete: m.CompleteTo,
 			text: cmp.Or(primary, "unknown") + " → " + m.Site + words.Prefix(" · ", string(m.Mode)), err: cmp.Or(m.Stopped, m.Error),
+		}
+		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o promotion.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
+			c.rpo, c.format = new(time.Duration(0)), lagOrNone
 		}
 		if m.Stopped != "" {
 			c.text += " · stopped"

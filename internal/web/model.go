@@ -54,9 +54,16 @@ var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!
 
 func (s *state) verdict() any {
 	v := s.Summary.Verdict
-	d := problemData{Level: v.Level, Title: v.Title, Text: v.Text}
+	v.Cause = s.verdictCause()
+	d := problemData{Level: v.Level, Title: v.Title, Lines: []string{v.Text}}
 	if i := slices.IndexFunc(s.Summary.Problems, func(p summary.Problem) bool { return p.Cause == v.Cause }); i >= 0 {
 		d = s.problem(s.Summary.Problems[i])
+	}
+	if s.covered(v.Cause) { // the card of a run above has the next step
+		return verdictData{problemData: d, Mark: levelMarks[v.Level]}
+	}
+	if v.Cause != "" && len(d.Lines) > 0 { // its card states the loss of its own command
+		return verdictData{d, levelMarks[v.Level], v.Check, nil}
 	}
 	return verdictData{d, levelMarks[v.Level], v.Check, s.losses()}
 }
@@ -64,15 +71,19 @@ func (s *state) verdict() any {
 type problemData struct {
 	Key         string
 	Level       policy.Severity
-	Title, Text string
-	Detail      string
-	Error       string // of drivers and stores; it is folded
+	Title       string
+	Lines       []string // of its card
 	Ack, AckURL string
 	Next        stepData
 	For, Since  string
-	Items       []itemData // the affected services or other objects, each with the reason
-	More        int        // items that are not listed
-	Warnings    []string   // that the problem explains; they are folded
+
+	// The rest is folded.
+	Text, Detail string
+	Error        string        // of drivers and stores
+	Covered      []problemData // the other problems that its card stands for
+	Items        []itemData    // the affected services or other objects, each with the reason
+	More         int           // items that are not listed
+	Warnings     []string      // that the problem explains
 }
 
 type itemData struct {
@@ -85,18 +96,66 @@ type itemData struct {
 // maxItems limits the items of a problem. The table of services has all of them.
 const maxItems = 5
 
-// problems returns all problems except the problem that the verdict repeats.
+// problems returns a card for each cause, except for that of the verdict.
 func (s *state) problems() any {
 	var list []problemData
 	for _, p := range s.Summary.Problems {
-		if p.Cause != s.Summary.Verdict.Cause {
+		if p.Cause != s.verdictCause() && !s.covered(p.Cause) {
 			list = append(list, s.problem(p))
 		}
 	}
 	return list
 }
 
+// verdictCause returns the cause of the problem that the verdict repeats, or of the problem whose card stands for it.
+func (s *state) verdictCause() string {
+	for _, c := range s.Summary.Cards {
+		if c.Run == "" && slices.Contains(c.Covers, s.Summary.Verdict.Cause) {
+			return c.Cause
+		}
+	}
+	return s.Summary.Verdict.Cause
+}
+
+// card returns the card with a cause, or the zero value.
+func (s *state) card(cause string) summary.Card {
+	if i := slices.IndexFunc(s.Summary.Cards, func(c summary.Card) bool { return c.Cause == cause }); i >= 0 {
+		return s.Summary.Cards[i]
+	}
+	return summary.Card{}
+}
+
+// covered reports whether the card of a run, or of another problem, stands for a problem.
+func (s *state) covered(cause string) bool {
+	return slices.ContainsFunc(s.Summary.Cards, func(c summary.Card) bool { return slices.Contains(c.Covers, cause) || c.Run != "" && c.Cause == cause })
+}
+
+// coveredBy returns the details of the problems that a card stands for, except for the verdict.
+func (s *state) coveredBy(c summary.Card) (list []problemData) {
+	for _, p := range s.Summary.Problems {
+		if (slices.Contains(c.Covers, p.Cause) || c.Run != "" && c.Cause == p.Cause) && (c.Run == "" || p.Cause != s.Summary.Verdict.Cause) {
+			list = append(list, s.details(p))
+		}
+	}
+	return list
+}
+
+// problem returns a problem with the texts of its card.
 func (s *state) problem(p summary.Problem) problemData {
+	d, c := s.details(p), s.card(p.Cause)
+	switch {
+	case s.covered(p.Cause):
+		d.Next = stepData{}
+	case c.Cause != "":
+		d.Level, d.Title, d.Lines, d.Covered = c.Level, c.Title, c.Lines, s.coveredBy(c)
+		if c.Command != p.CommandText() {
+			d.Next = stepData{Command: c.Command}
+		}
+	}
+	return d
+}
+
+func (s *state) details(p summary.Problem) problemData {
 	d := problemData{
 		Key: p.Cause, Level: p.Severity, Title: p.Title, Detail: p.Explanation, Error: p.Error, Text: p.Advice, Next: s.problemStep(p),
 		For: s.since(p.Since), Since: s.clock(p.Since), More: max(0, len(p.Items)-maxItems),

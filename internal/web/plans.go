@@ -17,6 +17,8 @@ import (
 type runData struct {
 	ID, Mark, Title, For, By, Reason string
 
+	Lines     []string // of its card in the summary
+	Covered   []problemData
 	Writes    string // when they are blocked
 	Blocks    bool   // they are blocked now
 	Problem   string
@@ -25,6 +27,8 @@ type runData struct {
 	Group     bool // Steps has a row for each plan of a group
 	Next      stepData
 	Actions   []stepData // beside the next step
+
+	moved bool
 }
 
 type runStepData struct{ Mark, Step, Result, Text string }
@@ -41,7 +45,7 @@ var stepGoals = map[plan.Step]string{
 }
 
 // runCause returns the cause of the problems of a run.
-func runCause(r plan.Run) string { return "plan/run/" + r.ID }
+func runCause(r plan.Run) string { return summary.RunCause(r.ID) }
 
 // resumable reports whether a run is paused, or has no node that continues it.
 func (s *state) resumable(r plan.Run) bool {
@@ -105,15 +109,25 @@ func runSteps(r plan.Run) (list []runStepData) {
 	return list
 }
 
-// runs returns the runs that have not ended.
+// runs returns the runs that lead the page.
 func (s *state) runs() any {
+	return slices.DeleteFunc(s.openRuns(), func(d runData) bool { return d.moved })
+}
+
+// finishingRuns returns the runs that have moved their services, and still make copies.
+func (s *state) finishingRuns() any {
+	return slices.DeleteFunc(s.openRuns(), func(d runData) bool { return !d.moved })
+}
+
+// openRuns returns the runs that have not ended.
+func (s *state) openRuns() []runData {
 	list := words.Each(s.openGroups(), s.groupRun)
 	for _, r := range s.plans.Runs {
 		if r.State.Final() || r.Group != nil && !s.resumable(r) { // the card of its group has a row for it
 			continue
 		}
 		d := runData{
-			ID: r.ID, Mark: "order", Title: fmt.Sprintf("%s of %s to %s: %s", r.Kind, r.Name(), r.To, r.State), For: s.since(r.Started),
+			ID: r.ID, Mark: "order", Title: fmt.Sprintf("%s: %s", api.RunTitle(r), r.State), moved: !r.Moved.IsZero(), For: s.since(r.Started),
 			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r), Actions: s.runActions(r), Steps: runSteps(r),
 		}
 		d.Writes, d.Blocks = s.writes(r)
@@ -133,6 +147,11 @@ func (s *state) runs() any {
 			d.Problem = ""
 		}
 		list = append(list, d)
+	}
+	for i, d := range list {
+		if c := s.card(summary.RunCause(d.ID)); c.Run != "" {
+			list[i].Title, list[i].Lines, list[i].Covered, list[i].Problem = c.Title, c.Lines, s.coveredBy(c), ""
+		}
 	}
 	return list
 }

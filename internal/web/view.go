@@ -65,6 +65,7 @@ var sections = []struct {
 	{"verdict", (*state).verdict},
 	{"problems", (*state).problems},
 	{"runs", (*state).runs},
+	{"finishing", (*state).finishingRuns},
 	{"services-head", (*state).servicesHead},
 	{"orders", (*state).orders},
 	{"sites", (*state).sites},

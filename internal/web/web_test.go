@@ -185,14 +185,14 @@ func TestRolesSeeTheirOrders(t *testing.T) {
 func TestRunOfAPlan(t *testing.T) {
 	b := node(services(1))
 	run := plan.Run{
-		ID: "to-remote-7f3a", Request: plan.Request{Plan: "to-remote", Kind: plan.Failover, Reason: "INC-2: flood"}, To: "remote",
+		ID: "to-remote-7f3a", Request: plan.Request{Plan: "to-remote", Kind: plan.Failover, Reason: "INC-2: flood"}, To: "remote", RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}},
 		State: plan.Running, Started: noon.Add(-5 * time.Minute), Question: &plan.Question{Statements: []plan.Statement{{Instance: plan.Instance{Object: "orders", Site: "city-a"}}}},
 		Steps: []plan.StepRecord{{Step: plan.StepCheck, Result: "ok", Evidence: "no obstacles"}, {Step: plan.StepFence, Evidence: "city-a is unreachable"}},
 	}
 	b.plans.Runs = []plan.Run{{ID: "old", State: plan.Done}, run}
 	v := newView(b)
 	changes := string(next(t, v, 0).changes)
-	for _, want := range []string{"failover of to-remote to remote", "INC-2: flood", "city-a accepts no writes", "no obstacles", "in progress", "pharos plan resume to-remote-7f3a"} {
+	for _, want := range []string{"Failover of shop to remote", "INC-2: flood", "city-a accepts no writes", "no obstacles", "in progress", "pharos plan resume to-remote-7f3a"} {
 		if !strings.Contains(changes, want) {
 			t.Errorf("the page does not show %q", want)
 		}
