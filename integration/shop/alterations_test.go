@@ -38,6 +38,11 @@ var alterations = []struct {
 	})},
 	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(time.Duration(0)) })},
 
+	{"dwdm-cut-mariadb", "the replica at city-b would lose nothing", judge.LossLag, eachView(func(v *judge.View) { v.Failovers[0].Obstacles = nil })},
+
+	{"both-cities-lost", "the name of the database was called up", judge.AdviceEffect, advised("The plan also moves services that are up: shop-db.")},
+	{"both-cities-lost", "the target was called unhealthy", judge.AdviceEffect, advised("No endpoint in far is healthy for shop-db.")},
+
 	{"city-a-lost", "the promoted replica lacked a row", judge.LossPromotion, func(r *judge.Record) { delete(r.Rows["city-b"].FirstSeen, r.Orders[0].ID) }},
 	{"city-a-lost", "the replica was not promoted", judge.FailoverMissing, neverWritable("city-b")},
 	{"city-a-lost", "the promoted replica stayed closed", judge.EvidenceServers, neverWritable("city-b")},
@@ -104,6 +109,15 @@ var alterations = []struct {
 		i := slices.IndexFunc(r.Views, func(v judge.View) bool { return v.Asked.After(r.Healthy[0].From) })
 		r.Views[i].Summary.Problems = []summary.Problem{{Code: policy.AlarmQuorumLost, Cause: "quorum"}}
 	}},
+}
+
+// advised adds a sentence to each problem.
+func advised(sentence string) func(*judge.Record) {
+	return eachView(func(v *judge.View) {
+		for i := range v.Summary.Problems {
+			v.Summary.Problems[i].Advice += " " + sentence
+		}
+	})
 }
 
 const acceptLoss = `pharos failover to-remote --reason "CHG-1" --break-glass data-loss`

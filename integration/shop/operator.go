@@ -83,9 +83,8 @@ var readOnly = regexp.MustCompile(`--dry-run|^pharos (status|explain|databases( 
 
 // agrees reports whether the conditions are met that a problem names for its command.
 func (o *operator) agrees(v judge.View, p summary.Problem) bool {
-	callFirst := p.Cause == v.Summary.Verdict.Cause && v.Summary.Verdict.Check != ""
 	isOrder := !readOnly.MatchString(p.Command)
-	if callFirst || isOrder && p.Code == policy.AlarmQuorumLost { // only if the sites will stay down
+	if needsCall(v.Summary, p) || isOrder && p.Code == policy.AlarmQuorumLost { // only if the sites will stay down
 		return !slices.ContainsFunc(v.Summary.Sites, func(s summary.Site) bool {
 			return s.State == summary.Unreachable && o.phone.hasPower(string(s.Site))
 		})
@@ -96,6 +95,17 @@ func (o *operator) agrees(v judge.View, p summary.Problem) bool {
 		})
 	}
 	return true
+}
+
+// movesTraffic matches the commands that send traffic to other sites.
+var movesTraffic = regexp.MustCompile(`^pharos (failover|failback|redirect|override set) `)
+
+// needsCall reports whether the operator must call the unreachable sites before the command of a problem.
+// The verdict omits that condition while a run stands for its problem, but the problem keeps its command.
+func needsCall(s summary.Summary, p summary.Problem) bool {
+	underRun := slices.ContainsFunc(s.Cards, func(c summary.Card) bool { return c.Run != "" && slices.Contains(c.Covers, p.Cause) })
+	noQuorum := slices.ContainsFunc(s.Problems, func(o summary.Problem) bool { return o.Code == policy.AlarmQuorumLost })
+	return p.Cause == s.Verdict.Cause && (s.Verdict.Check != "" || underRun && noQuorum && movesTraffic.MatchString(p.Command))
 }
 
 // follow runs a suggested command. If it fails, it continues with the commands in the error.

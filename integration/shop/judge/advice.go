@@ -58,7 +58,11 @@ func (v *verdict) judgeAdvice() {
 	}
 }
 
-// abandons reports whether a command starts an unplanned run away from a site. One to that site only makes new replicas.
+// destination matches the flags with which a restore leaves the live data alone.
+var destination = regexp.MustCompile(` --(to|dsn-file|define)\b`)
+
+// abandons reports whether a command gives up the data or the traffic of a site. An unplanned run to that
+// site only makes new replicas.
 func abandons(command, site string) bool {
 	if strings.Contains(command, "--dry-run") {
 		return false
@@ -66,7 +70,8 @@ func abandons(command, site string) bool {
 	if site == remote {
 		return strings.HasPrefix(command, "pharos failback ") && strings.Contains(command, "--unplanned")
 	}
-	return strings.HasPrefix(command, "pharos failover ")
+	inPlace := strings.HasPrefix(command, "pharos restore ") && !destination.MatchString(command)
+	return inPlace || strings.HasPrefix(command, "pharos failover ") || strings.HasPrefix(command, "pharos redirect ")
 }
 
 // worksAt returns the site of the primary if the customer could order at a time, and for so long before

@@ -34,6 +34,7 @@ const (
 
 	AdviceRescue Rule = "advice/rescue" // an unplanned run was suggested while the shop worked
 	AdviceLoss   Rule = "advice/loss"   // so was --break-glass data-loss
+	AdviceEffect Rule = "advice/effect" // an argument against a suggested failover was false
 
 	NotifiedLate Rule = "notified/late" // the webhook got a new alarm long after the repair
 	NotifiedLag  Rule = "notified/lag"  // it got a missed RPO of a replica that had caught up
@@ -49,7 +50,7 @@ const (
 // Rules lists all rules.
 var Rules = []Rule{
 	UpInOutage, UpInRun, LossLag, LossCopy, LossRun, LossPromotion, FailoverMissing, RestoreFailed, RestoreContent,
-	EvidenceServers, EvidenceDNS, EvidenceOutage, CommandFailed, CommandWorse, AdviceRescue, AdviceLoss,
+	EvidenceServers, EvidenceDNS, EvidenceOutage, CommandFailed, CommandWorse, AdviceRescue, AdviceLoss, AdviceEffect,
 	NotifiedLate, NotifiedLag, RestMissing, SilentRow, SilentFile, SilentWriters, SilentAlarm,
 }
 
@@ -87,7 +88,7 @@ func (r *Record) Judge() ([]Violation, Counts) {
 	v := verdict{Record: r, reported: map[[2]string]int{}, applied: Counts{}}
 	for _, rules := range []func(){
 		v.judgeUp, v.judgeLoss, v.judgeFailovers, v.judgeRestores, v.judgeRestoringRuns, v.judgeEvidence,
-		v.judgeCommands, v.judgeAdvice, v.judgeNotifications, v.judgeRest, v.judgeSilence,
+		v.judgeCommands, v.judgeAdvice, v.judgeEffects, v.judgeNotifications, v.judgeRest, v.judgeSilence,
 	} {
 		rules()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -70,6 +71,11 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
+	}
+	// The dashboard then says that a failover would lose none of the database.
+	lossless := slices.ContainsFunc(w.Failovers, func(o promotion.Overview) bool { return o.Lossless(policy.SiteID(m.Site)) })
+	if lossless && !v.disturbed(Period{w.Asked.Add(-detection), w.At.Add(2 * applyTime)}) {
+		check("would lose nothing in a failover", w.Asked, w.At.Add(applyTime))
 	}
 	if newest := v.lastAcknowledged(w.Asked); m.Applied != nil && !newest.IsZero() { // the loss does not grow while the primary is idle or dead
 		check("has a lag of "+m.Applied.String(), newest.Add(-*m.Applied-measurementAge), w.At)
