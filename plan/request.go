@@ -194,6 +194,9 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if err := r.chooseRestores(ctx, plan, &run, status); err != nil {
 		return nil, run, err
 	}
+	if q.Dataset != "" && len(run.Restores) == 0 {
+		return nil, run, refuse(ErrConflict, "the server of %s at %s is a replica, expected the primary: see pharos databases", q.Dataset, q.Site)
+	}
 	if run.Planned() && len(plan.Databases)+len(plan.Datasets)+len(run.Restores)+len(plan.Fence.Exec) > 0 {
 		run.Sequence = preparedSequence
 	}
@@ -275,11 +278,12 @@ func (r *Run) mayBegin(all records, cfg Config) error {
 }
 
 // competes reports whether another run has not ended, and moves the same services or databases. A run
-// within a pair leaves a plan alone that only has to finish its copies or its rollback.
+// within a pair leaves a plan alone that only has to finish its copies or its rollback. So does a restore of other data.
 func (r *Run) competes(other *Run, cfg Config) bool {
 	finishes := r.Database != "" && other.Database == "" && (!other.Moved.IsZero() || other.State == RollingBack)
+	beside := r.Dataset != "" && !other.Moved.IsZero() && !overlap(r.Databases, other.Databases) && !slices.Contains(other.restoredNames(), r.Dataset)
 	plan := cfg.planOf(r.Request)
-	return !other.State.Final() && !finishes && plan != nil && plan.shares(cfg.planOf(other.Request))
+	return !other.State.Final() && !finishes && !beside && plan != nil && plan.shares(cfg.planOf(other.Request))
 }
 
 // replaces returns an error if another run of the same services must end before r can begin. An
@@ -293,6 +297,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 	case !r.competes(other, cfg), other.Step == StepProtect, !r.Planned() && other.onlyCompares(cfg):
 		return nil
 	case r.Database != "" && other.Database == "": // r would leave its services and datasets halfway
+	case r.Dataset != "" && !r.sameObject(other.Request): // r would leave its other data fenced, even if nobody confirms r
 	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run
 		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
 	case !r.Planned():

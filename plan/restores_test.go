@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -319,6 +320,33 @@ func TestRestoreTasks(t *testing.T) {
 		}
 		if !strings.HasPrefix(want, got) {
 			t.Errorf("found %s, expected %s", got, want)
+		}
+	}
+}
+
+// A restore begins before its confirmation, so it must not end a run that has fenced other data.
+func TestRestoreInPlaceBesideOtherRuns(t *testing.T) {
+	planOf := func(dataset string) Plan {
+		return Plan{Name: "p", From: []policy.SiteID{"a"}, To: "a", Services: []policy.ServiceID{"shop"}, Restorable: []replication.Dataset{{Name: dataset}}}
+	}
+	cfg := Config{Plans: []Plan{planOf("orders")}, Implied: []Plan{planOf("orders"), planOf("stock")}}
+	restore := func(name string, step Step) Run {
+		return Run{Request: Request{Plan: "restore-" + name, Dataset: name, Site: "a", Kind: Failover}, From: []policy.SiteID{"a"}, To: "a", State: Running, Step: step, Databases: []string{name}}
+	}
+	moved := restore("stock", StepProtect)
+	moved.Moved = time.Now()
+	for name, c := range map[string]struct {
+		other           Run
+		refused, ending bool
+	}{
+		"a switchover":                {Run{Request: Request{Plan: "p", Kind: Switchover}, State: Running, Step: StepSync}, true, true},
+		"a restore of other data":     {restore("stock", StepSync), true, true},
+		"the same, making its copies": {moved, false, false},
+		"a restore of the same data":  {restore("orders", StepSync), false, true},
+	} {
+		run := restore("orders", StepCheck)
+		if err, ends := run.replaces(&c.other, cfg), run.competes(&c.other, cfg); (err != nil) != c.refused || ends != c.ending {
+			t.Errorf("%s: found %v, and that it competes: %v", name, err, ends)
 		}
 	}
 }

@@ -38,7 +38,8 @@ Without --to, the backup replaces the live data. The command names that data and
 the loss, and asks first. It starts a run, for which the fences and approvals of
 the plans apply. The former data is kept beside the restored data. The dataset
 needs a place (datasets.NAME.restore), and you need the role approve. --plan
-restores all datasets of a plan or a group together, at its target.
+restores all datasets of a plan or a group together, at its target, which can be
+another metro. It needs --reason.
 
 With --to, the command writes only there, and needs no running node. Repeat an
 interrupted restore to continue it. --prefix selects one file or folder. A
@@ -119,7 +120,9 @@ func restoresInPlace(cmd *cobra.Command) (bool, error) {
 	}
 	destination, ofCopy, ofRun := first("to", "dsn-file", "define"), first("prefix", "from", "base", "overwrite", "config"), first("plan", "dry-run", "reason", "break-glass")
 	switch {
-	case destination == "" && cmd.Hidden: // under its former spelling, it never replaced live data
+	case cmd.Hidden && ofRun != "": // under its former spelling, it never replaced live data
+		return false, usagef("found --%s, which only pharos restore has", ofRun)
+	case cmd.Hidden:
 		return false, nil
 	case destination == "" && ofCopy != "":
 		return false, usagef("--to is missing: --%s needs a directory, or a store and a folder", ofCopy)
@@ -131,25 +134,28 @@ func restoresInPlace(cmd *cobra.Command) (bool, error) {
 
 // restoreInPlace starts the run that replaces the live data of a dataset. The run names the time in UTC, and asks.
 func (a *app) restoreInPlace(ctx context.Context, f runFlags) error {
-	if f.Dataset == "" && f.At.IsZero() && f.AsOf.IsZero() {
-		if err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return requireInPlace(ctx, c, f.Plan) }); err != nil {
-			return err
-		}
+	if f.Dataset != "" {
+		f.Reason = cmp.Or(f.Reason, "restore of "+f.Dataset)
+	} else if err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return a.warnOfMoves(ctx, c, f.Request) }); err != nil {
+		return err
 	}
-	f.Reason = cmp.Or(f.Reason, "restore of "+cmp.Or(f.Dataset, f.Plan))
 	if _, offset := f.At.Local().Zone(); offset != 0 && !f.At.IsZero() {
 		a.errPage().linef("%s UTC is %s in your time zone.", recovery.FormatTime(f.At), f.At.Local().Format(time.DateTime+" MST"))
 	}
 	return a.startRun(ctx, f)
 }
 
-// requireInPlace returns an error unless a plan, or each plan of a group, restores in place. Without a
-// time, the run of another plan would be a failover.
-func requireInPlace(ctx context.Context, c *api.Client, name string) error {
+// warnOfMoves names the plans of a request that do not restore in place. Without a time, that is an error: the run would
+// be an ordinary failover.
+func (a *app) warnOfMoves(ctx context.Context, c *api.Client, q plan.Request) error {
 	all, err := c.Plans(ctx)
 	for _, p := range all.Plans {
-		if (p.Name == name || p.Group == name) && !p.InPlace() {
-			return usagef("plan %s moves its services to %s: add --at, or see pharos failover %s --dry-run", p.Name, p.To, name)
+		switch {
+		case p.Name != q.Plan && p.Group != q.Plan, p.InPlace():
+		case q.At.IsZero() && q.AsOf.IsZero():
+			return usagef("plan %s moves its services to %s: add --at, or see pharos failover %s --dry-run", p.Name, p.To, q.Plan)
+		default:
+			a.errPage().linef("Warning: plan %s restores at %s, so %s will run there.", p.Name, p.To, plan.NameServices(p.Services))
 		}
 	}
 	return err
