@@ -273,7 +273,8 @@ func (j *job) readOwner(ctx context.Context) error {
 	if err := j.readLease(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrElsewhere, err)
 	}
-	if only := j.dataset.RunOn; j.read.IsZero() || only != "" && only != j.cfg.Node && !j.status().Features.ConditionalWrites {
+	conditional := j.status().Features.ConditionalWrites && j.status().Target == j.target.Name // after a reversal, the features are those of another store
+	if only := j.dataset.RunOn; j.read.IsZero() || only != "" && only != j.cfg.Node && !conditional {
 		return ErrElsewhere
 	}
 	return nil
