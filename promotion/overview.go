@@ -138,7 +138,8 @@ func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary !=
 
 // Lossless reports whether the replica at a site has each acknowledged commit, whatever its lag.
 func (o Overview) Lossless(site policy.SiteID) bool {
-	return o.Possible() && site == o.other(o.Primary)
+	aboutData := func(b Obstacle) bool { return b.Reason != FewVoters && b.Reason != TooOften }
+	return o.Primary != "" && o.Down.IsZero() && site == o.other(o.Primary) && !slices.ContainsFunc(o.Obstacles, aboutData)
 }
 
 // UnderWay reports whether the primary has just failed and can be replaced, or a member has just

@@ -53,8 +53,9 @@ func RunTitle(r plan.Run) string {
 func activeRun(r plan.Run, all []plan.Run, now time.Time) summary.ActiveRun {
 	a := summary.ActiveRun{
 		ID: r.ID, Title: RunTitle(r), Services: r.Services, Databases: r.Databases, Started: r.Started, Problem: r.Problem,
-		Step:    fmt.Sprintf("step %d of %d (%s)", slices.Index(r.Sequence, r.Step)+1, len(r.Sequence), r.Step),
-		Planned: r.Planned(), Asks: r.Question != nil, Paused: r.State == plan.Paused, Undoes: r.State == plan.RollingBack,
+		Step: fmt.Sprintf("step %d of %d (%s)", slices.Index(r.Sequence, r.Step)+1, len(r.Sequence), r.Step),
+		To:   r.To, Rescues: !r.Planned() && !slices.Contains(r.From, r.To), Fenced: !r.Blocked.IsZero(),
+		Asks: r.Question != nil, Paused: r.State == plan.Paused, Undoes: r.State == plan.RollingBack,
 	}
 	for _, o := range all {
 		alike := o.Name() == r.Name() && o.Planned() == r.Planned() && len(o.Restores) == len(r.Restores)

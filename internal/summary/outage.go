@@ -3,6 +3,7 @@ package summary
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,58 +12,97 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// downs returns the services that are down.
-func (v *view) downs() []Service {
-	return slices.DeleteFunc(slices.Clone(v.services), func(s Service) bool { return !s.down() })
+// downtime has the services that are down, with the sites and the databases that fail them.
+type downtime struct {
+	down       []Service
+	isDown     map[policy.ServiceID]bool
+	failing    []policy.SiteID
+	unwritable []string // needed databases that are not known to accept writes
+}
+
+func (v *view) findDowntime() (o downtime) {
+	down, sites, followed := map[policy.ServiceID]bool{}, map[policy.SiteID]bool{}, map[string]bool{}
+	for _, s := range v.services {
+		if !s.down() {
+			continue
+		}
+		if o.down, down[s.Service] = append(o.down, s), true; s.follows != nil {
+			followed[s.follows.Database] = true
+		}
+		for _, c := range s.Cells {
+			if s.unanswered && c.State != Up && v.site(c.Site).Metro == s.Metro {
+				sites[c.Site] = true
+			}
+		}
+	}
+	for _, d := range v.databases {
+		needed := followed[d.Database] || slices.ContainsFunc(d.NeededBy, func(id policy.ServiceID) bool { return down[id] })
+		if needed && d.Writes.State != policy.Writable {
+			o.unwritable = append(o.unwritable, d.Database)
+		}
+	}
+	o.isDown, o.failing = down, slices.Collect(maps.Keys(sites))
+	return o
 }
 
 // outageCard returns the card of the services that are down. It stands for the failed sites and
-// databases behind them, so that the operator gets one next step.
+// databases behind them, as far as its next step deals with these.
 func (s *screen) outageCard(c Card, p Problem) Card {
-	down := s.downs()
-	covered := s.cover(&c, s.partOfOutage)
-	reason, risk, advice := s.outageReason(down), s.lossOfFailover(p, down), p.caveat
+	first := s.down[max(0, slices.IndexFunc(s.down, func(v Service) bool { return v.unanswered && v.follows == nil }))]
+	var handled []string // databases
+	switch {
+	case p.run != nil:
+		handled = s.unwritable
+	case p.next == nil && len(first.unwritable) > 0:
+		handled = []string{first.unwritable[0].Database}
+	}
+	covered := s.cover(&c, func(o Problem) bool { return s.partOfOutage(o, handled) })
+	reason, risk, advice := s.outageReason(first), s.lossOfFailover(p), p.caveat
+	var alike []string
+	for _, v := range s.down {
+		if s.outageReason(v) == reason {
+			alike = append(alike, string(v.Service))
+		}
+	}
 	// Without an order that helps, the alarm of the database has the next step.
-	if i := slices.IndexFunc(covered, func(o Problem) bool { return o.database != "" && o.Severity == policy.Critical }); i >= 0 && p.next == nil {
+	if i := slices.IndexFunc(covered, func(o Problem) bool { return o.Severity == policy.Critical }); i >= 0 && p.next == nil {
 		db := covered[i]
 		reason = fmt.Sprintf("%s.%s", db.Title, after(" No automatic failover: ", db.reason, "."))
 		risk, advice, c.Command = after("", db.risk, "."), cmp.Or(db.Advice, firstClause(db.Explanation)), db.CommandText()
+		if risk == "" {
+			advice = addSentence(advice, s.newestCopy(db.database))
+		}
 	}
-	if len(down) > 1 && len(down) < len(s.services) {
-		reason = shorten(words.Each(down, func(v Service) string { return string(v.Service) })) + ": " + reason
+	if len(s.down) > 1 && len(alike) < len(s.services) {
+		reason = shorten(alike) + ": " + reason
 	}
 	c.Lines = fit(c, sentence{reason, true}, sentence{risk, true}, sentence{advice, true}, sentence{s.check(p), true})
 	return c
 }
 
-// partOfOutage reports whether a problem is a cause of the services that are down, or follows from such a cause.
-func (s *screen) partOfOutage(p Problem) bool {
-	var sites []policy.SiteID // at which their endpoints fail
-	var databases []string
-	for _, v := range s.downs() {
-		for _, c := range v.Cells {
-			if v.unanswered && c.State != Up && s.site(c.Site).Metro == v.Metro {
-				sites = append(sites, c.Site)
-			}
-		}
-		for _, d := range s.databases {
-			needed := slices.Contains(d.NeededBy, v.Service) || v.follows != nil && v.follows.Database == d.Database
-			if needed && (d.Writes.State != policy.Writable || p.Severity == policy.Critical) {
-				databases = append(databases, d.Database)
-			}
+// newestCopy names the replica of a database at a reachable site that has the most changes; "" if none is known.
+func (s *screen) newestCopy(database string) string {
+	var best Copy
+	for _, c := range s.copies {
+		if c.Name == database && c.Services == nil && s.siteState(*s.site(c.Site)) != Unreachable && c.CompleteTo.After(best.CompleteTo) {
+			best = c
 		}
 	}
-	there := func(site policy.SiteID) bool { return slices.Contains(sites, site) }
-	if p.Code == policy.AlarmPrimaryDown || p.Code == policy.AlarmNoWrites {
-		return slices.Contains(databases, p.database)
-	}
-	caused := p.Ending || slices.ContainsFunc(p.sites, there) || slices.ContainsFunc(databases, p.isAbout)
-	return caused && p.Severity != policy.Critical && p.Code != policy.AlarmSiteLost
+	return after(fmt.Sprintf("The replica at %s has the changes up to ", best.Site), clockTime(best.CompleteTo), ".")
 }
 
-// outageReason returns the reason why the first of some services is down.
-func (s *screen) outageReason(down []Service) string {
-	v := down[max(0, slices.IndexFunc(down, func(v Service) bool { return v.unanswered && v.follows == nil }))]
+// partOfOutage reports whether a problem is a cause of the services that are down, or follows from such a cause. Of
+// the critical problems, only the outages of some databases are.
+func (s *screen) partOfOutage(p Problem, databases []string) bool {
+	if p.Severity == policy.Critical {
+		return (p.Code == policy.AlarmPrimaryDown || p.Code == policy.AlarmNoWrites) && slices.Contains(databases, p.database)
+	}
+	there := slices.ContainsFunc(p.sites, func(site policy.SiteID) bool { return slices.Contains(s.failing, site) })
+	return p.Ending || there && p.Code != policy.AlarmSiteLost || slices.ContainsFunc(s.unwritable, p.isAbout)
+}
+
+// outageReason returns the reason why a service is down.
+func (s *screen) outageReason(v Service) string {
 	if gone, _ := s.unreachableSites(); v.unanswered && !s.decides() && len(gone) > 0 {
 		return fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), s.ownSite)
 	}
@@ -91,16 +131,16 @@ const maxAtRisk = 2
 
 // lossOfFailover returns the changes that the suggested failover to another metro may lose, or "" if there is no such
 // step or no data. It names no upper limit: a source that is only cut off continues to accept writes.
-func (s *screen) lossOfFailover(p Problem, down []Service) string {
+func (s *screen) lossOfFailover(p Problem) string {
 	if p.next == nil || p.next.Kind != policy.KindActiveMetro {
 		return ""
 	}
 	needs := func(c Copy) bool {
-		return slices.ContainsFunc(down, func(v Service) bool {
-			return slices.Contains(c.Services, v.Service) || slices.ContainsFunc(s.databases, func(d policy.DatabaseStatus) bool {
-				return c.Services == nil && d.Database == c.Name && slices.Contains(d.NeededBy, v.Service)
-			})
-		})
+		users := c.Services
+		if i := slices.IndexFunc(s.databases, func(d policy.DatabaseStatus) bool { return d.Database == c.Name }); users == nil && i >= 0 {
+			users = s.databases[i].NeededBy
+		}
+		return slices.ContainsFunc(users, func(id policy.ServiceID) bool { return s.isDown[id] })
 	}
 	copies := slices.DeleteFunc(slices.Clone(s.copies), func(c Copy) bool { return s.site(c.Site).Metro != p.next.Metro || !needs(c) })
 	slices.SortStableFunc(copies, func(a, b Copy) int { return a.CompleteTo.Compare(b.CompleteTo) }) // the largest loss first

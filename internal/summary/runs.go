@@ -17,13 +17,15 @@ type ActiveRun struct {
 	Title     string             `json:"title"`             // "Failover of shop to remote"
 	Services  []policy.ServiceID `json:"services,omitempty"`
 	Databases []string           `json:"databases,omitempty"`
+	To        policy.SiteID      `json:"to"`
 	Started   time.Time          `json:"started"`
 
 	Step    string `json:"step"`              // "step 3 of 8, fence"
 	Problem string `json:"problem,omitempty"` // for which the step waits; "" if there is none
 	Asks    bool   `json:"asks,omitempty"`    // it waits for a confirmation
 	Paused  bool   `json:"paused,omitempty"`
-	Planned bool   `json:"planned,omitempty"` // it needs the source, so it ends no outage
+	Rescues bool   `json:"rescues,omitempty"` // it leaves a source that has failed
+	Fenced  bool   `json:"fenced,omitempty"`  // it has begun to block writes
 	Undoes  bool   `json:"undoes,omitempty"`  // it is rolling back
 
 	// Left is the time that the remaining steps took in the run Like. Like is "" if there was no such run.
@@ -54,20 +56,22 @@ func (s *screen) runCard(r ActiveRun) Card {
 	case r.Undoes:
 		c.Title = r.Title + " is being undone"
 	case r.Like == "":
-		state = "Time left: unknown, because there is no earlier run to compare with."
+		state = "Time left: unknown, because no run like it has ended before."
 	case r.Left > 0:
 		state = fmt.Sprintf("Time left: about %s, as in %s.", words.Duration(max(r.Left, time.Second)), r.Like)
 	default:
 		state = fmt.Sprintf("Time left: unknown. It takes longer than %s did.", r.Like)
 	}
-	advances := !abandoned && !r.Undoes
+	// Only then does the run cause or end the trouble of its services. Its fence can fail their health checks.
+	goesOn := !abandoned && !r.Undoes && s.siteState(*s.site(r.To)) != Unreachable
+	explains := goesOn && (r.Rescues || r.Fenced && s.decides())
 	s.cover(&c, func(p Problem) bool {
 		own := p.Cause == c.Cause || slices.ContainsFunc(r.Members, func(id string) bool { return p.Cause == RunCause(id) })
-		ofData := slices.ContainsFunc(r.Databases, p.isAbout) && (p.Severity != policy.Critical || p.Code == policy.AlarmPrimaryDown)
+		ofData := slices.ContainsFunc(r.Databases, p.isAbout) && (p.Severity != policy.Critical || explains && p.Code == policy.AlarmPrimaryDown)
 		stays := func(i Item) bool { return !slices.Contains(r.Services, policy.ServiceID(i.Name)) }
-		return own || advances && (ofData || p.Code == policy.AlarmNoRedundancy && !slices.ContainsFunc(p.Items, stays))
+		return own || goesOn && (ofData || p.Code == policy.AlarmNoRedundancy && !slices.ContainsFunc(p.Items, stays))
 	})
-	effect := s.runEffect(&c, r, advances)
+	effect := s.runEffect(&c, r, explains)
 	if r.Asks {
 		r.Problem = ""
 	}
@@ -76,8 +80,8 @@ func (s *screen) runCard(r ActiveRun) Card {
 }
 
 // runEffect returns the state of the services that a run moves. If they are all that is down, the card stands for their outage,
-// unless the run can't end it: an operator then needs the command of the outage.
-func (s *screen) runEffect(c *Card, r ActiveRun, advances bool) string {
+// unless the run does not explain it: an operator then needs the command of the outage.
+func (s *screen) runEffect(c *Card, r ActiveRun, explains bool) string {
 	moves := func(v Service) bool {
 		uses := func(d *policy.DatabaseStatus) bool { return slices.Contains(r.Databases, d.Database) }
 		return slices.Contains(r.Services, v.Service) || slices.ContainsFunc(v.unwritable, uses) || v.follows != nil && slices.Contains(r.Databases, v.follows.Database)
@@ -88,9 +92,8 @@ func (s *screen) runEffect(c *Card, r ActiveRun, advances bool) string {
 			blocked = append(blocked, string(v.Service))
 		}
 	}
-	ends := advances && (!r.Planned || len(blocked) > 0 && s.decides()) // the fence of a planned run can fail health checks
-	if p := s.find(policy.AlarmServiceDown); p != nil && ends && !slices.ContainsFunc(s.downs(), func(v Service) bool { return !moves(v) }) {
-		s.cover(c, func(o Problem) bool { return o.Cause == p.Cause || s.partOfOutage(o) })
+	if p := s.find(policy.AlarmServiceDown); p != nil && explains && !slices.ContainsFunc(s.down, func(v Service) bool { return !moves(v) }) {
+		s.cover(c, func(o Problem) bool { return o.Cause == p.Cause || s.partOfOutage(o, r.Databases) })
 		return p.Title + words.Prefix(" since ", clockTime(p.Since)) + "."
 	}
 	if len(blocked) > 0 {

@@ -35,13 +35,14 @@ const (
 // screen turns the problems into cards.
 type screen struct {
 	*view
+	downtime
 	Problems []Problem
 	shown    map[string]bool // causes that a card has, or stands for
 }
 
 // cards returns the first screen: the active runs, the verdict, and the other causes.
 func (v *view) cards(sum Summary) (list []Card) {
-	s := &screen{view: v, Problems: sum.Problems, shown: map[string]bool{}}
+	s := &screen{view: v, downtime: v.findDowntime(), Problems: sum.Problems, shown: map[string]bool{}}
 	list = words.Each(v.runs, s.runCard)
 	blocked := sum.Verdict.Level == policy.Critical && slices.ContainsFunc(list, func(c Card) bool { return c.Level == policy.Critical })
 	if sum.Verdict.Cause == "" && !blocked {
@@ -110,7 +111,7 @@ func (s *screen) find(code policy.AlarmCode) *Problem {
 // card returns the card of a problem, which also stands for its consequences.
 func (s *screen) card(p Problem) Card {
 	c := Card{Cause: p.Cause, Level: p.Severity, Title: p.Title, Since: p.Since, Command: p.CommandText(), Ack: p.Ack}
-	if p.Code == policy.AlarmServiceDown && len(s.downs()) > 0 { // the report of another node may have any code
+	if p.Code == policy.AlarmServiceDown && len(s.down) > 0 { // the report of another node may have any code
 		return s.outageCard(c, p)
 	}
 	covered := s.cover(&c, func(o Problem) bool { return s.follows(o, p) })
@@ -123,11 +124,11 @@ func (s *screen) card(p Problem) Card {
 	case p.Code == policy.AlarmCopyFailing && advice == "":
 		advice = "Until that is repaired, new changes have no copy there."
 	case drain != nil:
-		reason, advice, c.Command = itemsText(p), "End the drain when that work is done.", Describe(policy.Order{Kind: policy.KindDrain, Key: drain.Key, Clear: true}).Command
+		reason, advice, c.Command = s.itemsText(p), "End the drain when that work is done.", Describe(policy.Order{Kind: policy.KindDrain, Key: drain.Key, Clear: true}).Command
 	case len(p.sites) > 0 && p.Code != policy.AlarmNoRedundancy:
 		reason = addSentence(reason, s.siteEffect(p))
 	case len(p.Items) > 0:
-		reason = addSentence(reason, itemsText(p))
+		reason = addSentence(reason, s.itemsText(p))
 	}
 	risk := cmp.Or(after("", p.risk, "."), s.dataAtRisk(p, covered))
 	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{risk, true}, sentence{advice, p.Site == ""})
@@ -172,6 +173,10 @@ func (s *screen) follows(p, cause Problem) bool {
 		return false
 	case p.Ending: // it needs no operator
 		return true
+	case !p.Since.IsZero() && cause.Since.Sub(p.Since) > sameFailure && p.Code != policy.AlarmNoRedundancy: // it was there before
+		return false
+	case cause.Code == policy.AlarmNoRedundancy: // a drained site still works
+		return among(p.dependsOn) && (p.Code == policy.AlarmRunsAlone || p.Code == policy.AlarmFailoverImpossible)
 	case p.Code == policy.AlarmNoRedundancy:
 		return len(cause.sites) > 0 && p.next == nil && !slices.ContainsFunc(p.lacks, func(site policy.SiteID) bool { return !slices.Contains(cause.sites, site) })
 	case cause.Code == policy.AlarmRunsAlone, cause.Code == policy.AlarmPrimaryDown:
@@ -193,14 +198,20 @@ func (s *screen) primaryAmong(database string, sites []policy.SiteID) bool {
 }
 
 // itemsText names the objects of a problem, with the state of the first.
-func itemsText(p Problem) string {
-	names := words.Each(p.Items, func(i Item) string { return i.Name })
-	if text := firstClause(p.Items[0].Text); len(names) == 1 {
+func (s *screen) itemsText(p Problem) string {
+	names, text := words.Each(p.Items, func(i Item) string { return i.Name }), firstClause(p.Items[0].Text)
+	if slices.ContainsFunc(s.Sites, func(site policy.SiteStatus) bool {
+		return strings.HasPrefix(text, string(site.Site)+" is "+string(Down))
+	}) {
+		text = "The endpoint at " + text // not the site
+	}
+	switch {
+	case len(names) == 1:
 		return text
-	} else if !slices.ContainsFunc(p.Items, func(i Item) bool { return i.Text != p.Items[0].Text }) {
+	case !slices.ContainsFunc(p.Items, func(i Item) bool { return i.Text != p.Items[0].Text }):
 		return shorten(names) + ": " + text
 	}
-	return fmt.Sprintf("%s. For %s: %s", shorten(names), names[0], firstClause(p.Items[0].Text))
+	return fmt.Sprintf("%s. For %s: %s", shorten(names), names[0], text)
 }
 
 // siteEffect returns the effect of failed sites on the services, or "".

@@ -38,7 +38,7 @@ func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
 		case fails:
 			out.unwritable = append(out.unwritable, &v.databases[i])
-		case needs && d.Fenced: // by a restore or a failover, before the measurements show it
+		case writes && d.Fenced: // by a restore or a failover, before the measurements show it
 			out.BlockedBy = cmp.Or(out.BlockedBy, d.Run)
 		case writes && d.Writes.State == policy.WritesUnknown:
 			out.Unmeasured = append(out.Unmeasured, d.Database)

@@ -25,13 +25,13 @@ const noise = 5 * time.Second
 func (s *state) losses() []lossData {
 	var best []dataCopy
 	for _, c := range s.copies() {
-		if !c.database && slices.ContainsFunc(best, func(b dataCopy) bool { return b.name == c.name && b.database && !s.gone(b.to) }) {
-			continue // the backup of a database, whose replica is the better copy
+		if !c.database && slices.ContainsFunc(best, func(b dataCopy) bool { return b.name == c.name && b.database && (!s.gone(b.to) || b.from == c.to) }) {
+			continue // the backup of a database that has a replica, or that would be lost with the primary
 		}
 		if s.gone(c.to) {
 			c.rpo, c.complete = nil, time.Time{}
 		}
-		if i := slices.IndexFunc(best, func(b dataCopy) bool { return b.name == c.name && b.database == c.database }); i < 0 {
+		if i := slices.IndexFunc(best, func(b dataCopy) bool { return b.name == c.name && (b.database || !c.database) }); i < 0 {
 			best = append(best, c)
 		} else if s.gone(best[i].to) || best[i].bound(s.now())-c.bound(s.now()) > noise {
 			best[i] = c

@@ -62,7 +62,7 @@ func (s *state) verdict() any {
 	if s.covered(v.Cause) { // the card of a run above has the next step
 		return verdictData{problemData: d, Mark: levelMarks[v.Level]}
 	}
-	if v.Cause != "" && len(d.Lines) > 0 { // its card states the loss of its own command
+	if v.Cause != "" && len(d.Lines) > 0 { // its card has the data at risk
 		return verdictData{d, levelMarks[v.Level], v.Check, nil}
 	}
 	return verdictData{d, levelMarks[v.Level], v.Check, s.losses()}

@@ -1,0 +1,32 @@
+package summary
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// Only a run that ends an outage, or causes it, may take the place of its command.
+func TestRunsHideNoOutage(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-a", "503")
+	fail(&st, "city-b", "503")
+	for name, c := range map[string]struct {
+		run   ActiveRun
+		hides bool
+	}{
+		"a failover":                 {ActiveRun{Rescues: true, To: "remote"}, true},
+		"a failover that is undone":  {ActiveRun{Rescues: true, Undoes: true, To: "remote"}, false},
+		"a restore that only asks":   {ActiveRun{Asks: true, To: "city-a"}, false},
+		"a restore behind its fence": {ActiveRun{Fenced: true, To: "city-a"}, true},
+	} {
+		c.run.ID, c.run.Services = "p-1", []policy.ServiceID{st.Services[0].Service}
+		cards := New(st, []NodeReport{{Node: st.Node, Runs: []ActiveRun{c.run}}}).Cards
+		suggested := slices.ContainsFunc(cards, func(c Card) bool { return strings.HasPrefix(c.Command, "pharos redirect") })
+		if cards[0].Run != "p-1" || suggested == c.hides {
+			t.Errorf("%s: found %+v", name, cards)
+		}
+	}
+}
