@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -99,7 +100,9 @@ func TestApplicationUsesItsCopy(t *testing.T) {
 	b.Kill()
 	start(b, dropIn)
 	awaitOutput(t, a, "alarm list", "has copies that do not belong to www-data")
+	b.Signal(syscall.SIGSTOP) // chown fails if the node removes the file with which it tests the store
 	shell(t, "root", dir, "chown -R www-data: at-b")
+	b.Signal(syscall.SIGCONT)
 	testkit.Eventually(t, testkit.True("no alarm about the folder", func() bool {
 		out, err := a.Run("alarm", "list")
 		return err == nil && !strings.Contains(out, "is not ready")
