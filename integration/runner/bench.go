@@ -26,7 +26,7 @@ var comparisons = []string{
 	"-rounds 3 -size 1073741824 recovery",
 	"-rounds 1 -objects 1000000 -size 100 beside", // needs 5 GB
 	"-rounds 5 -size 536870912 as-of",
-	"-rounds 1 -tree /usr,/etc recovery",
+	"-rounds 3 -tree /usr/share,/usr/bin recovery",
 	"-rounds 3 -size 1073741824 restore", // needs 6 GB
 	"-size 5000000000 wal",               // needs 16 GB
 	"-objects 1000000 -size 100 sizes",
