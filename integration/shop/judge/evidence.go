@@ -93,7 +93,7 @@ func (v *verdict) judgeProtection(r plan.Run, s plan.StepRecord) {
 		}
 		v.judgeWritable(r, s, site, false)
 		copies := []map[string]*History{v.Rows}
-		if len(r.RestoredFiles()) == 0 {
+		if len(r.RestoredFiles()) == 0 && r.Dataset == "" { // the restore of a database says nothing about files
 			copies = append(copies, v.Files)
 		}
 		for _, places := range copies {
