@@ -23,15 +23,7 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-func (a *app) restoreCmd() *cobra.Command {
-	var path, at, base, clone string
-	var asOf asOfFlag
-	run := runFlags{Request: plan.Request{Kind: plan.Failover}}
-	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
-	cmd := &cobra.Command{
-		Use:   "restore {DATASET | --plan PLAN} [--at TIME] [--to DIR|STORE/FOLDER]",
-		Short: "Restore files, a database or a machine, in place or to another folder",
-		Long: `Restore the latest backup of a dataset, or its state at the time --at. A database
+const longRestore = `Restore the latest backup of a dataset, or its state at the time --at. A database
 can return to any second that 'pharos backup list' shows.
 
 Without --to, the backup replaces the live data. The command names that data and
@@ -46,7 +38,17 @@ interrupted restore to continue it. --prefix selects one file or folder. A
 database becomes a new data directory, and a machine a definition with raw disks.
 
 Exit codes: 0 restored · 1 failed or not confirmed · 3 some entries were kept or
-not restored exactly, the log of a database is incomplete, or a step was skipped.`,
+not restored exactly, the log of a database is incomplete, or a step was skipped.`
+
+func (a *app) restoreCmd() *cobra.Command {
+	var path, at, base, clone string
+	var asOf asOfFlag
+	run := runFlags{Request: plan.Request{Kind: plan.Failover}}
+	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
+	cmd := &cobra.Command{
+		Use:   "restore {DATASET | --plan PLAN} [--at TIME] [--to DIR|STORE/FOLDER]",
+		Short: "Restore files, a database or a machine, in place or to another folder",
+		Long:  longRestore,
 		Example: `  pharos restore shopdb --at 14:05                     # return a database to a time
   pharos restore documents --prefix letters/offer.odt --to /tmp/offer   # one file
   pharos restore shopdb --at "2 hours ago" --to /var/lib/restored
