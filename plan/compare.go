@@ -4,16 +4,57 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// dryCompareTimeout limits the wait of one dry run, which the operator's command then repeats.
-const dryCompareTimeout = 3 * time.Second
+const (
+	dryCompareTimeout = 3 * time.Second  // of one dry run, which the operator's command then repeats
+	comparisonFresh   = 10 * time.Minute // the comparison of a dry run goes on, and its result is kept, for so long after a request
+	comparisonKept    = 24 * time.Hour   // differences are remembered for so long
+)
+
+// comparisons has the newest comparison of each plan with Compare. They run in the background, because they can take
+// hours. They hold no lock, and only planned runs and the dry runs of operators start them.
+type comparisons struct {
+	compare func(Database, context.Context, policy.SiteID, func(database.CompareProgress)) database.Comparison
+	running supervise.WaitGroup
+
+	mu     sync.Mutex // also guards the fields of each comparison
+	byPlan map[string]*comparison
+	// differed has the time at which differences were last found. Only a comparison without failures removes it.
+	differed map[replicaAt]time.Time
+}
+
+// replicaAt names the member of a database at a site.
+type replicaAt struct {
+	database string
+	site     policy.SiteID
+}
+
+func newComparisons() *comparisons {
+	return &comparisons{compare: Database.Compare, byPlan: map[string]*comparison{}, differed: map[replicaAt]time.Time{}}
+}
+
+// comparison compares the replicas of some databases at one site.
+type comparison struct {
+	run       string // "" for a dry run
+	to        policy.SiteID
+	databases []string
+	stop      context.CancelFunc
+	done      chan struct{}
+
+	progress database.CompareProgress
+	found    []database.Comparison
+	asked    time.Time // last request for the result
+	ended    time.Time // zero while it runs
+	fetched  bool      // a dry run has shown the result, so the next one compares again
+}
 
 // findings are the result of a comparison for a run.
 type findings struct {
@@ -35,32 +76,112 @@ func (x *execution) comparable() []Database {
 	return slices.DeleteFunc(slices.Clone(x.plan.Databases), func(d Database) bool { return !x.plan.Compare || x.run.restoresDatabase(d.Name) })
 }
 
-// lastDifferences returns a statement for each replica at a site in which this node has found differences.
-func lastDifferences(all *comparison.Set, databases []Database, at policy.SiteID) (statements []string) {
-	for _, d := range databases {
-		if found, recently := all.Differed(d.Name, at); recently {
-			statements = append(statements, fmt.Sprintf("%s at %s differed from its primary at %s", d.Name, at, timeOfDay(found)))
+// ensure returns the comparison of a plan. It starts a new one, unless the present one is of the same run and still of use.
+func (all *comparisons) ensure(ctx context.Context, plan, run string, databases []Database, to policy.SiteID) *comparison {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if c := all.byPlan[plan]; c != nil {
+		outdated := run == "" && !c.ended.IsZero() && (c.fetched || time.Since(c.ended) > comparisonFresh)
+		if c.run == run && c.to == to && !outdated {
+			c.asked = time.Now()
+			return c
 		}
+		c.stop()
+	}
+	c := &comparison{run: run, to: to, asked: time.Now(), done: make(chan struct{}), progress: database.CompareProgress{Database: databases[0].Name, Replica: to}}
+	c.databases = words.Each(databases, func(d Database) string { return d.Name })
+	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
+	all.byPlan[plan] = c
+	all.running.Go(ctx, func() { <-c.done })
+	var found []database.Comparison
+	supervise.Go(ctx, func() error {
+		for _, d := range databases {
+			found = append(found, all.compare(d, ctx, to, func(p database.CompareProgress) { all.locked(func() { c.progress = p }) }))
+		}
+		return nil
+	}, func(panicked error) {
+		if panicked != nil {
+			found = append(found, database.Comparison{Database: databases[len(found)].Name, Replica: to, Error: panicked.Error()})
+		}
+		all.end(c, found)
+		c.stop()
+		close(c.done)
+	})
+	return c
+}
+
+// end records the results of a comparison.
+func (all *comparisons) end(c *comparison, results []database.Comparison) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	c.found, c.ended = results, time.Now()
+	for _, found := range results {
+		if replica := (replicaAt{found.Database, found.Replica}); len(found.Differences) > 0 {
+			all.differed[replica] = c.ended
+		} else if found.Error == "" && len(found.Failures()) == 0 {
+			delete(all.differed, replica)
+		}
+	}
+}
+
+// lastDifferences returns a statement for each replica at a site in which this node has found differences.
+func (all *comparisons) lastDifferences(databases []Database, at policy.SiteID) (statements []string) {
+	for _, d := range databases {
+		all.locked(func() {
+			if found := all.differed[replicaAt{d.Name, at}]; time.Since(found) < comparisonKept {
+				statements = append(statements, fmt.Sprintf("%s at %s differed from its primary at %s", d.Name, at, timeOfDay(found)))
+			}
+		})
 	}
 	return statements
 }
 
-// mayCompare reports whether a comparison may go on. That of a run ends with its first step. That of a dry run gives way to any
+func (all *comparisons) locked(f func()) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	f()
+}
+
+// snapshot returns the present state of a comparison.
+func (all *comparisons) snapshot(c *comparison) (now comparison) {
+	all.locked(func() { now = *c })
+	return now
+}
+
+// mayRun reports whether a comparison may go on. That of a run ends with its first step. That of a dry run gives way to any
 // run, and ends if no operator waits for it.
-func (r records) mayCompare(c comparison.State) bool {
-	if c.Run != "" {
-		run, err := r.find(c.Run)
+func (c *comparison) mayRun(stored records) bool {
+	if c.run != "" {
+		run, err := stored.find(c.run)
 		return err == nil && run.Step == StepCheck && !run.State.Final() && run.State != RollingBack
 	}
-	return time.Since(c.Asked) < comparison.Fresh &&
-		!slices.ContainsFunc(r.open(), func(run Run) bool { return run.Step != StepProtect && overlap(run.Databases, c.Databases) })
+	return time.Since(c.asked) < comparisonFresh &&
+		!slices.ContainsFunc(stored.open(), func(run Run) bool { return run.Step != StepProtect && overlap(run.Databases, c.databases) })
+}
+
+// cancel stops and forgets the unfinished comparisons that must not go on. It does not wait for them.
+func (all *comparisons) cancel(goesOn func(*comparison) bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for plan, c := range all.byPlan {
+		if c.ended.IsZero() && !goesOn(c) {
+			c.stop()
+			delete(all.byPlan, plan)
+		}
+	}
+}
+
+// close stops all comparisons, and waits for them.
+func (all *comparisons) close() {
+	all.cancel(func(*comparison) bool { return false })
+	all.running.Wait()
 }
 
 // compare returns the findings of the run's comparison, or a condition that waits for it. The check of step prepare and
 // a run that finds writes blocked compare nothing. An unplanned run only warns of known differences.
 func (s checkStep) compare(ctx context.Context) (findings, *Condition) {
 	if !s.run.Planned() {
-		return findings{warnings: lastDifferences(s.comparisons, s.comparable(), s.run.To)}, nil
+		return findings{warnings: s.comparisons.lastDifferences(s.comparable(), s.run.To)}, nil
 	}
 	databases := s.compared()
 	if len(databases) == 0 || s.owns == nil || s.run.Step != StepCheck {
@@ -69,17 +190,17 @@ func (s checkStep) compare(ctx context.Context) (findings, *Condition) {
 	if !s.run.Blocked.IsZero() {
 		return findings{warnings: []string{"the databases were not compared, because writes are blocked already"}}, nil
 	}
-	c := s.comparisons.State(s.comparisons.Ensure(ctx, s.plan.Name, s.run.ID, databases, s.run.To))
-	if c.Ended.IsZero() {
-		return findings{}, &Condition{Text: c.Progress.String(), progressed: true} // each of its statements has a timeout
+	c := s.comparisons.snapshot(s.comparisons.ensure(ctx, s.plan.Name, s.run.ID, databases, s.run.To))
+	if c.ended.IsZero() {
+		return findings{}, &Condition{Text: c.progress.String(), progressed: true} // each of its statements has a timeout
 	}
-	return findingsOf(c), nil
+	return c.findings(), nil
 }
 
-// findingsOf returns differences and failures as obstacles, and the parts that were not compared as warnings. They name no
+// findings returns differences and failures as obstacles, and the parts that were not compared as warnings. They name no
 // key of a row, because all nodes and the receivers of alarms get them.
-func findingsOf(c comparison.State) (a findings) {
-	for _, found := range c.Found {
+func (c comparison) findings() (a findings) {
+	for _, found := range c.found {
 		member, command := fmt.Sprintf("%s at %s", found.Database, found.Replica), fmt.Sprintf("pharos databases compare %s --site %s", found.Database, found.Replica)
 		if found.Primary == found.Replica { // an earlier run has promoted it
 			continue
@@ -117,27 +238,27 @@ func (r *Runner) FullDryRun(ctx context.Context, q Request) (Forecast, error) {
 		f.add(findings{warnings: []string{"the databases are compared only if there is no other obstacle"}})
 		return f, nil
 	}
-	running := r.comparisons.Ensure(ctx, q.Plan, "", f.compared, f.To)
+	running := r.comparisons.ensure(ctx, q.Plan, "", f.compared, f.To)
 	select {
-	case <-running.Done:
+	case <-running.done:
 	case <-time.After(dryCompareTimeout):
 	case <-ctx.Done():
 		return f, ctx.Err()
 	}
-	c := r.comparisons.State(running)
-	if c.Ended.IsZero() {
-		f.Comparing = &c.Progress
-		f.add(findings{obstacles: []words.Obstacle{words.NewObstacle(fmt.Sprintf("the comparison has not ended (%s)", c.Progress), "repeat the dry run")}})
+	c := r.comparisons.snapshot(running)
+	if c.ended.IsZero() {
+		f.Comparing = &c.progress
+		f.add(findings{obstacles: []words.Obstacle{words.NewObstacle(fmt.Sprintf("the comparison has not ended (%s)", c.progress), "repeat the dry run")}})
 		return f, nil
 	}
-	r.comparisons.MarkShown(running)
-	f.add(findingsOf(c))
+	r.comparisons.locked(func() { running.fetched = true })
+	f.add(c.findings())
 	return f, nil
 }
 
 // addLastDifferences adds the differences that this node has found last to a regular dry run, which compares nothing itself.
 func (r *Runner) addLastDifferences(f *Forecast) {
-	for _, statement := range lastDifferences(r.comparisons, f.compared, f.To) {
+	for _, statement := range r.comparisons.lastDifferences(f.compared, f.To) {
 		f.add(findings{obstacles: []words.Obstacle{words.NewObstacle(statement,
 			fmt.Sprintf("set it up as a new replica, then run %s on node %s", f.dryRun(), r.config().Node))}})
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -46,7 +45,7 @@ func simulateComparisons(t *testing.T, s schedule, night func(context.Context, *
 	w := simulate(t, s, func(w *world) { w.plan.Compare = true }, func(ctx context.Context, w *world) {
 		w.locked(func() {
 			for _, n := range w.nodes {
-				n.process.runner.comparisons.Compare = slow.compare
+				n.process.runner.comparisons.compare = slow.compare
 			}
 		})
 		night(ctx, w, &slow)
@@ -117,12 +116,12 @@ func TestNoNeedlessComparison(t *testing.T) {
 		}
 		for range 3 {
 			_, _ = r.FullDryRun(ctx, comparedSwitchover)
-			time.Sleep(comparison.Fresh / 2)
+			time.Sleep(comparisonFresh / 2)
 		}
 		if slow.begun.Load() != 1 || slow.running.Load() != 1 {
 			t.Errorf("found %d comparisons, of which %d run, expected one while an operator asks", slow.begun.Load(), slow.running.Load())
 		}
-		if time.Sleep(comparison.Fresh); slow.running.Load() != 0 {
+		if time.Sleep(comparisonFresh); slow.running.Load() != 0 {
 			t.Error("the comparison goes on without an operator")
 		}
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
-	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -34,7 +33,7 @@ type Runner struct {
 	log     *slog.Logger
 	quorum  replicaset.QuorumWatch // used only by the goroutine of Run
 
-	comparisons *comparison.Set
+	comparisons *comparisons
 
 	mu     sync.Mutex // guards the fields below
 	cfg    Config
@@ -61,7 +60,7 @@ func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	cluster.decoded = &decodedEntries{}
 	return &Runner{
 		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
-		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, comparisons: comparison.NewSet(),
+		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, comparisons: newComparisons(),
 	}
 }
 
@@ -82,7 +81,7 @@ func (r *Runner) config() Config {
 func (r *Runner) Run(ctx context.Context) error {
 	var background supervise.WaitGroup
 	defer background.Wait()
-	defer r.comparisons.Close()
+	defer r.comparisons.close()
 	defer r.waitForDrivers()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -95,7 +94,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		r.stopIfSuspended(time.Now())
 		r.forgetEnded()
 		if all, err := readRecords(ctx, r.cluster); err == nil {
-			r.comparisons.Cancel(all.mayCompare)
+			r.comparisons.cancel(func(c *comparison) bool { return c.mayRun(all) })
 			r.follow(ctx, all)
 			if len(all.requested) > 0 && len(requests) == 0 {
 				requests <- struct{}{}

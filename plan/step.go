@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/scloudstack/pharos/plan/comparison"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -55,7 +54,7 @@ type execution struct {
 	rounds    rounds // of the step prepare
 	progress  progress
 
-	comparisons *comparison.Set
+	comparisons *comparisons
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
 	owns    func(context.Context) error
