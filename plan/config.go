@@ -15,9 +15,8 @@ type Config struct {
 	Node  policy.NodeID
 	Nodes []Node // all nodes with the role plan, in the order of their names
 	Plans []Plan
-	// Implied has a plan for each place of each dataset with recovery points. Its Name is that of the
-	// configured plan whose hooks and drills apply, or "".
-	Implied []Plan
+	// Implied has a plan for each place of each dataset with recovery points.
+	Implied []Implied
 	// Pairs are the databases with automatic failover, also those that no plan moves.
 	Pairs   []Database
 	Observe bool // mode: observe, in which the voters change nothing
@@ -47,7 +46,6 @@ type Plan struct {
 	Compare       bool                  // planned runs compare the replicas at the target with their primaries
 	Start, Fence  Hook
 	Approvals     int      // number of operators who must confirm each run; 0 and 1 mean no such rule
-	Lacks         string   // the setting without which an implied plan can't run, with the remedy; such a plan has no Databases
 	Digest        [32]byte // of the settings of the plan, its databases and its datasets
 }
 
@@ -62,7 +60,13 @@ func (c Config) Databases() []Database {
 	for _, d := range c.Pairs {
 		byName[d.Name] = d
 	}
-	for _, p := range slices.Concat(c.Plans, c.Implied) {
+	plans := slices.Clone(c.Plans)
+	for _, p := range c.Implied {
+		if p.Lacks == "" {
+			plans = append(plans, p.Plan)
+		}
+	}
+	for _, p := range plans {
 		for _, d := range p.Databases {
 			byName[d.Name] = d
 		}

@@ -14,6 +14,14 @@ import (
 
 // A restore in place is a failover with an implied plan, which has only that dataset (ADR 66).
 
+// Implied is the plan that restores a dataset at one of its places.
+type Implied struct {
+	// Plan has one dataset in Restorable. Its Name is that of the configured plan whose hooks and drills apply, or "".
+	Plan
+	// Lacks names the setting without which it can't run, and the remedy; "" if it can.
+	Lacks string
+}
+
 // Verb returns the name of a request's command: its kind, or "restore".
 func (q Request) Verb() string {
 	if q.Dataset != "" {
@@ -23,8 +31,8 @@ func (q Request) Verb() string {
 }
 
 // implied returns the plan that restores a dataset at a site, or nil.
-func (c Config) implied(dataset string, site policy.SiteID) *Plan {
-	if i := slices.IndexFunc(c.Implied, func(p Plan) bool { return p.Restorable[0].Name == dataset && p.To == site }); i >= 0 {
+func (c Config) implied(dataset string, site policy.SiteID) *Implied {
+	if i := slices.IndexFunc(c.Implied, func(p Implied) bool { return p.Restorable[0].Name == dataset && p.To == site }); i >= 0 {
 		return &c.Implied[i]
 	}
 	return nil
@@ -33,9 +41,9 @@ func (c Config) implied(dataset string, site policy.SiteID) *Plan {
 // restoreRequest completes the request for a restore in place with the site that has the present data.
 // The request may name a database instead of its dataset.
 func (x *execution) restoreRequest(ctx context.Context, cfg Config, q Request) (Request, error) {
-	i := slices.IndexFunc(cfg.Implied, func(p Plan) bool { return p.Restorable[0].Name == q.Dataset })
+	i := slices.IndexFunc(cfg.Implied, func(p Implied) bool { return p.Restorable[0].Name == q.Dataset })
 	if i < 0 {
-		i = slices.IndexFunc(cfg.Implied, func(p Plan) bool { return p.Restorable[0].DatabaseName() == q.Dataset })
+		i = slices.IndexFunc(cfg.Implied, func(p Implied) bool { return p.Restorable[0].DatabaseName() == q.Dataset })
 	}
 	if i < 0 {
 		return q, refuse(ErrUnknown, "found %s, expected a dataset with a place: add datasets.NAME.restore, or restore to a directory with --to", q.Dataset)

@@ -24,7 +24,7 @@ const (
 // planOf returns the plan that a request executes, or nil if the configuration has none.
 func (c Config) planOf(q Request) *Plan {
 	if p := c.implied(q.Dataset, q.Site); p != nil && p.Lacks == "" {
-		return p
+		return &p.Plan
 	} else if q.Dataset != "" {
 		return nil
 	}

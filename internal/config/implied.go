@@ -26,7 +26,7 @@ func (r *settingsReader) setImpliedPlans() {
 
 // impliedPlan returns the plan that restores a dataset at a site. It has the services that need the
 // database, and the approvals of the strictest plan with the same data or services.
-func (r *settingsReader) impliedPlan(d replication.Dataset, site policy.SiteID) plan.Plan {
+func (r *settingsReader) impliedPlan(d replication.Dataset, site policy.SiteID) plan.Implied {
 	p := plan.Plan{From: []policy.SiteID{site}, To: site, Restorable: []replication.Dataset{d}, RollbackAfter: defaultRollbackAfter, Timeout: defaultStepTimeout}
 	if db, known := r.findDatabase(d.DatabaseName()); known {
 		p.Databases = []plan.Database{inLockOrder(db)}
@@ -51,10 +51,7 @@ func (r *settingsReader) impliedPlan(d replication.Dataset, site policy.SiteID) 
 			p.Approvals, p.Digest = max(p.Approvals, other.Approvals), sha256.Sum256(append(p.Digest[:], other.Digest[:]...))
 		}
 	}
-	if p.Lacks = r.lacksForRestore(p); p.Lacks != "" {
-		p.Databases = nil // no node must guard them
-	}
-	return p
+	return plan.Implied{Plan: p, Lacks: r.lacksForRestore(p)}
 }
 
 func hasBackups(p plan.Plan, d replication.Dataset) bool {

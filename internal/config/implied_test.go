@@ -53,7 +53,7 @@ func TestImpliedPlans(t *testing.T) {
 			t.Errorf("%s: found the approvals %v, expected %v", name, found, c.approvals)
 		}
 		if (uploads.Fence.Exec != nil) != c.hooked || (len(uploads.Services) > 0) != c.related || len(uploads.Databases) > 0 {
-			t.Errorf("%s: found %+v for uploads", name, uploads)
+			t.Errorf("%s: found %+v for uploads", name, uploads.Plan)
 		}
 		if !slices.Equal(orders.Services, []policy.ServiceID{"shop"}) || len(orders.Databases) != 1 || uploads.Lacks+orders.Lacks != "" {
 			t.Errorf("%s: found %+v for orders", name, orders)
