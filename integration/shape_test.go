@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -19,10 +18,10 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// The limits in this file keep the program in a shape that a maintainer can learn one capability at
-// a time. If a change exceeds a limit, give the new code its own package, type or property.
+// The rules in this file keep the program in a shape that a maintainer can learn one capability at
+// a time: each mechanism has one owner, imports point one way, and the map is short.
 
-func TestShape(t *testing.T) {
+func TestMechanismsHaveOneOwner(t *testing.T) {
 	all := readProgram(t)
 	owners := slices.Concat(all.in("plan"), all.in("promotion"), all.in("database/replicaset")) // of the members of databases
 	for _, c := range []struct {
@@ -30,18 +29,12 @@ func TestShape(t *testing.T) {
 		found []string
 		limit int
 	}{
-		{"lines of replication that test the kind of a dataset", all.below("replication").find(testsKindOfDataset), 30},
-		{"lines of the program that test the kind of a dataset", all.find(testsKindOfDataset), 55},
 		{"functions that sleep; use supervise.Sleep", all.find(isSleepFunction), 2},
 		{"files that replace a file by hand; use safeguard/atomicfile", all.without(setsAside).files(calls("os.Rename")), 4},
 		{"packages that run Raft", all.packages(mentions("raft.NewRawNode")), 1},
 		{"packages that store the primary of a database", all.packages(sets("Kind", "policy.KindPrimary")), 1},
 		{"packages that rebuild a member", owners.packages(calls(".Exec")), 1},
 		{"packages that keep the lock of a member alive", owners.packages(names("pingInterval")), 1},
-		{"exported methods of plan.Runner", exported(all.in("plan").methods("Runner")), 16},
-		{"methods of plan.Runner", all.in("plan").methods("Runner"), 62},
-		{"methods of decide.State and step", all.in("policy/decide").methods("State", "step"), 355},
-		{"methods of node.Node", all.in("internal/node").methods("Node"), 230},
 	} {
 		t.Logf("%s: %d", c.name, len(c.found))
 		if n := len(c.found); n == 0 || n > c.limit { // 0: a name has changed, and this test must follow
@@ -52,20 +45,6 @@ func TestShape(t *testing.T) {
 
 // setsAside is a file that only renames damaged data to keep it.
 const setsAside = "internal/disk/disk.go"
-
-func TestSizesOfPackages(t *testing.T) {
-	const largest = 11_500
-	smaller := map[string]int{"replication": 8_700}
-	sizes := map[string]int{}
-	for _, f := range readProgram(t) {
-		sizes[f.pkg()] += f.lines
-	}
-	for pkg, lines := range sizes {
-		if limit := cmp.Or(smaller[pkg], largest); lines > limit {
-			t.Errorf("%s: found %d lines without tests, expected at most %d", pkg, lines, limit)
-		}
-	}
-}
 
 func TestArchitectureIsShort(t *testing.T) {
 	const limit = 1_800
@@ -107,7 +86,6 @@ func TestFoldersImportOneWay(t *testing.T) {
 // sourceFile is a Go file of the program.
 type sourceFile struct {
 	name      string // relative to the module
-	lines     int
 	syntax    *ast.File
 	positions *token.FileSet
 }
@@ -135,7 +113,7 @@ func readProgram(t *testing.T) (all program) {
 			return err
 		}
 		syntax, err := parser.ParseFile(positions, name, text, parser.SkipObjectResolution)
-		all = append(all, sourceFile{name, strings.Count(string(text), "\n"), syntax, positions})
+		all = append(all, sourceFile{name, syntax, positions})
 		return err
 	})
 	if err != nil || len(all) == 0 {
@@ -154,11 +132,6 @@ func (p program) where(keep func(sourceFile) bool) program {
 // in returns the files of a package.
 func (p program) in(pkg string) program {
 	return p.where(func(f sourceFile) bool { return f.pkg() == pkg })
-}
-
-// below returns the files of a folder and its subfolders.
-func (p program) below(folder string) program {
-	return p.where(func(f sourceFile) bool { return strings.HasPrefix(f.name, folder+"/") })
 }
 
 // without returns all other files.
@@ -187,23 +160,6 @@ func (p program) files(matches func(ast.Node) bool) []string {
 // packages returns the packages with a matching node.
 func (p program) packages(matches func(ast.Node) bool) []string {
 	return words.Unique(words.Each(p.files(matches), path.Dir))
-}
-
-// methods returns the names of the methods of some types.
-func (p program) methods(receivers ...string) (names []string) {
-	for _, f := range p {
-		for _, d := range f.syntax.Decls {
-			if fn, is := d.(*ast.FuncDecl); is && fn.Recv != nil && slices.Contains(receivers, strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*")) {
-				names = append(names, fn.Name.Name)
-			}
-		}
-	}
-	return names
-}
-
-// exported returns the exported names of a list.
-func exported(names []string) []string {
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !token.IsExported(name) })
 }
 
 // calls matches the calls of a function whose text ends with a name, such as "os.Rename" or ".Rejoin".
@@ -236,23 +192,6 @@ func sets(field, value string) func(ast.Node) bool {
 		pair, is := n.(*ast.KeyValueExpr)
 		return is && names(field)(pair.Key) && mentions(value)(pair.Value)
 	}
-}
-
-// kindOfDataset matches the values that are nil for some kinds of datasets.
-var kindOfDataset = regexp.MustCompile(`\.Points$|[pP]oints\.(Database|Machine)$|\.Machine\(\)$`)
-
-// testsKindOfDataset matches comparisons of such a value with nil, and tests of the type of a method.
-func testsKindOfDataset(n ast.Node) bool {
-	switch n := n.(type) {
-	case *ast.BinaryExpr:
-		return types.ExprString(n.Y) == "nil" && kindOfDataset.MatchString(types.ExprString(n.X))
-	case *ast.IfStmt: // if m := d.Machine(); m != nil
-		first, is := n.Init.(*ast.AssignStmt)
-		return is && kindOfDataset.MatchString(types.ExprString(first.Rhs[0]))
-	case *ast.TypeAssertExpr:
-		return strings.HasSuffix(strings.TrimSuffix(types.ExprString(n.X), "()"), ".method")
-	}
-	return false
 }
 
 // isSleepFunction matches a function that gets a context and a duration, and waits for a

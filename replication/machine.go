@@ -44,9 +44,10 @@ func (d Dataset) series(target Location) string { return d.Name + "." + target.N
 // HasSeries reports whether a machine.Source.Series is that of a configured dataset and target.
 func (c Config) HasSeries(series string) bool {
 	d, err := c.Find(series[:max(0, strings.LastIndexByte(series, '.'))])
-	for _, pattern := range c.Datasets {
-		if machine, isMember := pattern.machineOf(d.Name); isMember && len(c.members(pattern, []string{machine})) == 0 {
-			return false // Find also knows former members
+	if m := d.Machine(); m != nil && m.Pattern != "" { // Find also knows former members
+		pattern, _ := c.Find(m.Pattern)
+		if pattern.IsPattern() && len(c.members(pattern, []string{m.Name})) == 0 {
+			return false
 		}
 	}
 	return err == nil && slices.Contains(words.Each(d.Targets, d.series), series)

@@ -18,9 +18,6 @@ import (
 // DrillMark is a part of the name of each machine of a drill. No pattern matches those.
 const DrillMark = ".drill-"
 
-// IsMachine reports whether the source is a virtual machine.
-func (d Dataset) IsMachine() bool { return d.traits().onHypervisor }
-
 // IsPattern reports whether the dataset stands for all machines that match Machine.Patterns.
 func (d Dataset) IsPattern() bool { return d.Machine() != nil && len(d.Machine().Patterns) > 0 }
 

@@ -14,26 +14,23 @@ import (
 
 // dashboardPart records the history of the dashboard. The API server serves its pages.
 func (n *Node) dashboardPart(b *builder) (part, error) {
-	n.dashboard = web.New(dashboardBackend{n}, n.log.With("part", "dashboard"), b.stored.Marks.Charts, func(charts []byte) { n.disk.Mark(disk.Marks{Charts: charts}) })
+	n.dashboard = web.New(n, n.log.With("part", "dashboard"), b.stored.Marks.Charts, func(charts []byte) { n.disk.Mark(disk.Marks{Charts: charts}) })
 	n.dashboard.KeepHours(b.stored.Marks.Hours, func(hours []byte) { n.disk.Mark(disk.Marks{Hours: hours}) })
 	return n.supervised(part{name: "dashboard", run: n.dashboard.Run, stopWithin: stopWithin}), nil // a directory can hang
 }
 
-// dashboardBackend adds the datasets to the node, which only the dashboard reads.
-type dashboardBackend struct{ *Node }
-
 // Dataset implements web.Backend.
-func (b dashboardBackend) Dataset(name string) (found web.Dataset) {
-	d, err := b.replicator.Dataset(name)
+func (n *Node) Dataset(name string) (found web.Dataset) {
+	d, err := n.replicator.Dataset(name)
 	if err != nil { // a reload has removed it
 		return found
 	}
 	found.Database = d.DatabaseName()
-	if d.IsMachine() {
-		found.Machine = d.Machine().Name
+	if m := d.Machine(); m != nil {
+		found.Machine = m.Name
 	}
 	found.Places = words.Each(d.Places(), func(p replication.RestorePlace) string { return p.Node })
-	for _, p := range b.state().running.settings.Drills.Plans {
+	for _, p := range n.state().running.settings.Drills.Plans {
 		if len(p.Parts) == 0 && slices.Contains(p.Restorable, name) {
 			found.Drills = append(found.Drills, p.Name)
 		}
@@ -42,12 +39,12 @@ func (b dashboardBackend) Dataset(name string) (found web.Dataset) {
 }
 
 // Restorable implements web.Backend.
-func (b dashboardBackend) Restorable(ctx context.Context, dataset, store string) (replication.Restorable, error) {
-	d, err := b.replicator.Dataset(dataset)
+func (n *Node) Restorable(ctx context.Context, dataset, store string) (replication.Restorable, error) {
+	d, err := n.replicator.Dataset(dataset)
 	if err != nil {
 		return replication.Restorable{}, err
 	}
-	cfg := b.state().running.settings.Replication
+	cfg := n.state().running.settings.Replication
 	if target, err := d.Target(store); err == nil && !target.Usable(cfg.Node, cfg.Site) { // the same path is another directory here
 		return replication.Restorable{}, fmt.Errorf("%s has no access to the store %s: open this page on %s", cfg.Node, store, words.Or(cfg.Eligible(d, target)))
 	}

@@ -144,7 +144,7 @@ func TestRolesOfAllOperations(t *testing.T) {
 func checkRoutes(t *testing.T, n *Node, operations []operation) {
 	t.Helper()
 	server := api.New(api.Config{}, n, n.log, prometheus.NewRegistry())
-	web.New(dashboardBackend{n}, n.log, nil, nil).Register(server)
+	web.New(n, n.log, nil, nil).Register(server)
 	served, documented := map[string]bool{}, map[string]bool{}
 	for _, route := range server.Routes() {
 		served[strings.TrimSuffix(route, "{$}")] = true

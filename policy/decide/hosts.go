@@ -53,7 +53,7 @@ func (st *step) writeAddresses(values Resolved) {
 
 // inheritAddresses gives each new host without addresses those of the endpoint that it replaces at its
 // site. The service would otherwise lack them until the first check of the host.
-func inheritAddresses(st *step, old *index) {
+func (st *step) inheritAddresses(old *index) {
 	for i := range old.services {
 		before := &old.services[i]
 		svc, ok := st.ix.svcOf[before.ID]

@@ -402,7 +402,7 @@ func (st *step) reconfigure(cfg *policy.Config) {
 	s.loadChains()
 	s.loadAddresses()
 	if !s.ix.exposed(s.ix.self) {
-		inheritAddresses(st, oldIx)
+		st.inheritAddresses(oldIx)
 	}
 	st.ordersChanged = true
 	st.touchAll()
