@@ -13,9 +13,10 @@ export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 # The pattern travels in the environment, where neither make nor the shell expands its $ and |.
 export PATTERN := $(value ONLY)
 unexport ONLY
-RUNNER := go run -ldflags=-w ./integration/runner -only "$$PATTERN" -seed $(or $(SEED),$(PHAROS_SEED),0)
+# Not go run: it would not pass the signal on when make is stopped.
+RUNNER := go build -ldflags=-w -o bin/runner ./integration/runner && exec bin/runner -only "$$PATTERN" -seed $(or $(SEED),$(PHAROS_SEED),0)
 
-.PHONY: help run build quick test check test-system test-all soak soak-status bench lab shop packages test-packages docs audit clean peers
+.PHONY: help run build quick test check smoke race test-system test-all soak soak-status bench lab shop packages test-packages docs audit clean peers
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F '|' '{ printf "make %-14s %s\n", $$1, $$2 }'
@@ -32,26 +33,31 @@ quick: ## the short unit tests, for between edits
 test: build ## vet, unit tests, simulations, and the program on loopback; any user, and only Go
 	go vet ./...
 	@$(RUNNER) test
-	@echo "Left out: make check, make test-system, make soak, make bench and make test-packages."
+	@echo "Left out: make check, make race, make test-system, make soak, make bench and make test-packages."
 
-check: ## staticcheck, formatting and the race detector; needs gcc
+check: ## staticcheck and formatting
 	go vet -tags simulation,skew,cover ./cluster ./internal/node ./cmd/pharos ./integration/simulation
 	go tool staticcheck ./...
 	@out=$$(go tool gofumpt -l .); test -z "$$out" || { echo "not formatted (go tool gofumpt -w .):"; echo "$$out"; exit 1; }
 	go mod verify
+
+smoke: peers ## ten system tests, one for each capability; as root
+	@$(RUNNER) smoke
+
+race: ## the unit tests with the race detector; needs gcc
 	@$(RUNNER) race
 
 test-system: peers ## real servers, routers, guests and a browser, in a Debian root of their own; as root [ONLY=PATTERN]
 	@$(RUNNER) test-system
 
-test-all: ## test, check and test-system, each to its end
-	@$(MAKE) --no-print-directory --keep-going --jobs=1 test check test-system
+test-all: ## check, test, race and test-system, each to its end
+	@$(MAKE) --no-print-directory --keep-going --jobs=1 check test race test-system
 
-soak: peers ## long scenarios and new seeds; as root [MINUTES=60] [ONLY=PATTERN] [SEED=N] [CORES=N]
-	@$(RUNNER) -minutes $(or $(MINUTES),0) $(if $(CORES),-cores $(CORES)) soak
+soak: peers ## long scenarios and new seeds; as root [MINUTES=60] [SINCE=COMMIT] [ONLY=PATTERN] [SEED=N] [CORES=N]
+	@$(RUNNER) -minutes $(or $(MINUTES),0) -since "$(SINCE)" $(if $(CORES),-cores $(CORES)) soak
 
-soak-status: ## list the scenarios that failed, never ran, or last ran over 14 days ago
-	@$(RUNNER) soak-status
+soak-status: ## list the scenarios that failed, never ran, or last ran over 14 days ago [SINCE=COMMIT]
+	@$(RUNNER) -since "$(SINCE)" soak-status
 
 bench: peers ## limits on speed, and comparisons with peers; as root, on an idle machine [ONLY=PATTERN]
 	@$(RUNNER) bench

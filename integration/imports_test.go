@@ -107,7 +107,7 @@ var mayImport = map[string][]string{
 
 	"integration/situations": {"internal/api", "internal/summary", "replication"},
 
-	"integration/runner":   {"integration/testkit", "integration/tier"},
+	"integration/runner":   {"integration/testkit", "integration/tier", "safeguard/supervise"},
 	"integration/coverage": {},
 	"integration/tier":     {},
 	"integration/testkit":  {"integration/lab/host"},

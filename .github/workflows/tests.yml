@@ -1,4 +1,4 @@
-# Each change runs the tiers of make test-all side by side. Each night runs make soak, and commits its results.
+# Each change passes the gate, .ci/run. Each night runs make test-all and make soak, and commits their results.
 name: tests
 
 on:
@@ -13,26 +13,69 @@ permissions:
   contents: read
 
 jobs:
-  tier:
+  gate:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
-    strategy:
-      fail-fast: false
-      matrix:
-        target: [test, check, test-system]
-    name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - if: matrix.target != 'test-system'
-        run: make ${{ matrix.target }}
-      - if: matrix.target == 'test-system'
-        run: |
+      - run: |
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 # drills use user namespaces
-          sudo env "PATH=$PATH" .ci/run test-system
+          sudo git config --system safe.directory "$PWD"
+          sudo env "PATH=$PATH" .ci/run
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: gate
+          include-hidden-files: true
+          path: |
+            .cache/logs
+            integration/dashboard/screenshots
+
+  night:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - target: test-all
+          - target: soak
+            options: MINUTES=240
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    concurrency: night-${{ matrix.target }}
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # a result names the last commit that changed more than the results
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - if: matrix.target == 'soak'
+        uses: mamba-org/setup-micromamba@v2 # for SeaweedFS and the newest PostgreSQL
+      - run: |
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+          sudo git config --system safe.directory "$PWD"
+          sudo env "PATH=$PATH" .ci/run ${{ matrix.target }} ${{ matrix.options }}
+      - name: Commit the results, also those of failures
+        if: always()
+        run: |
+          sudo chown -R "$USER" .
+          git add integration/soak/results.tsv '*/testdata/fuzz/*' # with the inputs that fuzzers have found
+          git diff --quiet --cached && exit
+          git config user.name "Nightly tests"
+          git config user.email "tests@pharos.invalid"
+          git commit -m "Record the results of the nightly make ${{ matrix.target }}"
+          git pull --rebase --autostash
+          git push
+      - if: always() && matrix.target == 'soak'
+        run: make soak-status
       - if: always()
         uses: actions/upload-artifact@v4
         with:
@@ -41,41 +84,3 @@ jobs:
           path: |
             .cache/logs
             integration/dashboard/screenshots
-
-  soak:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: make soak
-    runs-on: ubuntu-24.04
-    timeout-minutes: 330
-    concurrency: soak
-    permissions:
-      contents: write
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
-      - uses: mamba-org/setup-micromamba@v2 # for SeaweedFS and the newest PostgreSQL
-      - run: |
-          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-          sudo git config --system safe.directory "$PWD"
-          sudo env "PATH=$PATH" .ci/run soak MINUTES=240
-      - name: Commit the results, also those of failures
-        if: always()
-        run: |
-          sudo chown -R "$USER" .
-          git add integration/soak/results.tsv '*/testdata/fuzz/*' # with the inputs that fuzzers have found
-          git diff --quiet --cached && exit
-          git config user.name "Nightly soak"
-          git config user.email "soak@pharos.invalid"
-          git commit -m "Record the results of the nightly soak"
-          git pull --rebase --autostash
-          git push
-      - if: always()
-        run: make soak-status
-      - if: always()
-        uses: actions/upload-artifact@v4
-        with:
-          name: soak
-          include-hidden-files: true
-          path: .cache/logs

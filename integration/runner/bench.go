@@ -80,7 +80,7 @@ func (r *runner) bench(ctx context.Context) error {
 	}
 	for _, m := range tests {
 		first := len(r.finished) // no other job is running
-		errs = append(errs, r.passInRoot(ctx, tier.Benchmarking, m.name(), m.pkg, "-test.parallel=1", "-test.run="+exactly(m.test)))
+		errs = append(errs, r.passInRoot(ctx, batch{tier: tier.Benchmarking, tests: []marked{m}, parallel: 1}))
 		for _, result := range r.finished[first:] {
 			if result.verdict == passed {
 				fmt.Print(result.output.String())

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +13,8 @@ import (
 	"time"
 )
 
-// historyFile has a line for each run of a scenario. It is committed.
+// historyFile has a line for each run of a scenario, and of a test in race, test-system or test-packages.
+// It is committed.
 const historyFile = "integration/soak/results.tsv"
 
 const historyHeader = "date\tcommit\tscenario\tseed\tseconds\tload\tresult\tviolations\trules\n"
@@ -34,6 +36,24 @@ type entry struct {
 	// rule of the judge applied, as in "up/outage=3 loss/lag=0".
 	violations, rules string
 }
+
+// newEntry returns the line for the results of a test with its subtests, or of a whole package.
+func newEntry(name string, results []*result) entry {
+	e := entry{scenario: name, verdict: judge(results)}
+	for _, r := range results {
+		if r.took >= e.took { // the time of a parent lacks that of its parallel subtests
+			e.took = r.took
+			e.load = r.load
+		}
+		e.violations = cmp.Or(e.violations, r.attributes["violations"])
+		e.rules = cmp.Or(e.rules, r.attributes["rules"])
+	}
+	return e
+}
+
+// nameIn returns the name in the history of a test or package that another target than soak has run.
+// Its short form must not count as a result of the scenario.
+func nameIn(target, name string) string { return name + " in make " + target }
 
 func (e entry) String() string {
 	line := fmt.Sprintf("%s\t%s\t%s\t%d\t%.0f\t%.1f\t%s\t%s\t%s", e.date.UTC().Format(time.RFC3339), e.commit, e.scenario, e.seed, e.took.Seconds(), e.load, e.verdict, e.violations, e.rules)
@@ -61,7 +81,7 @@ func readHistory(path string) (h history, err error) {
 		e.seed, errs[1] = strconv.Atoi(f[3])
 		e.took, errs[2] = time.ParseDuration(f[4] + "s")
 		e.load, errs[3] = strconv.ParseFloat(f[5], 64)
-		if errors.Join(errs[:]...) != nil || !slices.Contains([]verdict{passed, failed, inconclusive}, e.verdict) {
+		if errors.Join(errs[:]...) != nil || !slices.Contains([]verdict{passed, failed, inconclusive, knownFailure}, e.verdict) {
 			return nil, fmt.Errorf("%s:%d: found %q, expected the columns %q", path, number, line, historyHeader)
 		}
 		h = append(h, e)
@@ -94,6 +114,34 @@ func (h history) last(scenario string) (last entry) {
 	return last
 }
 
+// usual returns the median duration of the last three runs of a scenario with one of some verdicts, or 0
+// if there is none.
+func (h history) usual(scenario string, verdicts ...verdict) time.Duration {
+	var all []time.Duration
+	for _, e := range h {
+		if e.scenario == scenario && slices.Contains(verdicts, e.verdict) {
+			all = append(all, e.took)
+		}
+	}
+	if len(all) == 0 {
+		return 0
+	}
+	last := all[max(0, len(all)-3):]
+	slices.Sort(last)
+	return last[len(last)/2]
+}
+
+// planned returns the time to plan for a scenario with a declared duration.
+func (h history) planned(scenario string, declared time.Duration) time.Duration {
+	// A failure may have ended early, so it can only raise the declared time.
+	return cmp.Or(h.usual(scenario, passed, knownFailure), max(declared, h.usual(scenario, failed, inconclusive)))
+}
+
+// limit returns the time limit of a test with a declared duration. Failures do not count: each hang would raise it.
+func (h history) limit(scenario string, declared time.Duration) time.Duration {
+	return timeLimit(max(declared, h.usual(scenario, passed, knownFailure)))
+}
+
 // open returns the runs of a scenario that did not pass, unless the same seed has passed since. A
 // failure needs a pass on other code: on the same code, that only shows a race.
 func (h history) open(scenario string) (open []entry) {
@@ -112,25 +160,26 @@ func (h history) open(scenario string) (open []entry) {
 }
 
 // problems returns a line for each reason why a scenario must run.
-func (h history) problems(scenario string, now time.Time) (lines []string) {
+func (h history) problems(scenario string, p period) (lines []string) {
 	for _, e := range h.open(scenario) {
 		lines = append(lines, fmt.Sprintf("%-13s %s (seed %d, commit %s, %s)", e.verdict, scenario, e.seed, e.commit, e.date.Format(time.DateOnly)))
 	}
+	counts := slices.ContainsFunc(h, func(e entry) bool { return e.scenario == scenario && e.verdict == passed && p.has(e) })
 	switch last := h.last(scenario); {
 	case last.date.IsZero():
 		lines = append(lines, fmt.Sprintf("%-13s %s", "never ran", scenario))
-	case len(lines) == 0 && now.Sub(last.date) > staleAfter:
-		lines = append(lines, fmt.Sprintf("%-13s %s (%s)", "too old", scenario, last.date.Format(time.DateOnly)))
+	case len(lines) == 0 && !counts:
+		lines = append(lines, fmt.Sprintf("%-13s %s (commit %s, %s)", "too old", scenario, last.commit, last.date.Format(time.DateOnly)))
 	}
 	return lines
 }
 
-// nights returns how many nights since a time were judged, how many of them had no false statement,
+// nights returns how many nights of soak in a period were judged, how many of them had no false statement,
 // and the rules that applied in none of them.
-func (h history) nights(since time.Time) (judged, truthful int, unused []string) {
+func (h history) nights(p period) (judged, truthful int, unused []string) {
 	applied := map[string]bool{}
 	for _, e := range h {
-		if e.violations == "" || e.date.Before(since) {
+		if e.violations == "" || !p.has(e) || strings.Contains(e.scenario, nameIn("", "")) {
 			continue
 		}
 		if judged++; e.violations == "0" {

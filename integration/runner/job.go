@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -22,23 +23,34 @@ const module = "github.com/scloudstack/pharos/"
 
 // job is one process that runs tests.
 type job struct {
-	name    string // "" if it runs many packages: each is then shown by its own name
-	log     string // the name of its file in the folder of logs
-	command []string
-	env     []string
-	tier    tier.Name
-	seed    int  // 0 for the usual seed, 1
-	short   bool // it has the flag -short, so tests may skip themselves
+	name         string // "" if it runs many packages: each is then shown by its own name
+	log          string // the name of its file in the folder of logs
+	command      []string
+	manyPackages bool // its programs run side by side, each in the folder of its package
+	env          []string
+	tier         tier.Name
+	seed         int  // 0 for the usual seed, 1
+	short        bool // it has the flag -short, so tests may skip themselves
+
+	limit func(test string) time.Duration // nil if the runner sets no time limits
+	// entries returns the lines that the results of a package add to the history; nil if they add none.
+	entries func(ofPackage []*result) []entry
 }
 
 // run runs a job, prints its results, and returns them with their verdict.
 func (r *runner) run(ctx context.Context, j job) (verdict, []*result) {
+	var unrecorded error
 	results, err := r.start(ctx, j, func(ofPackage []*result) {
 		if !j.short {
 			rejectSkips(ofPackage)
 		}
-		if ctx.Err() == nil && (len(ofPackage) > 1 || ofPackage[0].verdict != skipped) {
-			r.printf("%s", describe(cmp.Or(j.name, ofPackage[0].pkg), ofPackage))
+		withoutTests := len(ofPackage) == 1 && ofPackage[0].verdict == skipped
+		if ctx.Err() != nil || withoutTests {
+			return
+		}
+		r.printf("%s", describe(cmp.Or(j.name, ofPackage[0].pkg), ofPackage))
+		if j.entries != nil {
+			unrecorded = errors.Join(unrecorded, r.record(j.entries(ofPackage)...))
 		}
 	})
 	v := judge(results)
@@ -49,6 +61,10 @@ func (r *runner) run(ctx context.Context, j job) (verdict, []*result) {
 		v = failed
 		r.printf("FAIL\t%s: expected tests that ran, and the exit code 0: %v\n", j.log, err)
 	}
+	if unrecorded != nil {
+		v = failed
+		r.printf("FAIL\t%s: record the results: %v\n", j.log, unrecorded)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.finished = append(r.finished, results...)
@@ -56,18 +72,33 @@ func (r *runner) run(ctx context.Context, j job) (verdict, []*result) {
 }
 
 // pass runs a job of a tier that must pass. It repeats an inconclusive job once, and never a failed one.
-func (r *runner) pass(ctx context.Context, j job) error {
-	v, first := r.run(ctx, j)
+func (r *runner) pass(ctx context.Context, j job) ([]*result, error) {
+	v, results := r.run(ctx, j)
 	if v == inconclusive {
 		r.printf("%s runs once more.\n", j.log)
 		r.mu.Lock()
-		r.finished = slices.DeleteFunc(r.finished, func(t *result) bool { return slices.Contains(first, t) })
+		r.finished = slices.DeleteFunc(r.finished, func(t *result) bool { return slices.Contains(results, t) })
 		r.mu.Unlock()
 		j.log += " again"
-		v, _ = r.run(ctx, j)
+		v, results = r.run(ctx, j)
 	}
-	if v != passed {
-		return fmt.Errorf("%s: %s", j.log, v)
+	if !v.succeeded() {
+		return results, fmt.Errorf("%s: %s", j.log, v)
+	}
+	return results, nil
+}
+
+// record adds lines to the history, with the present time and commit.
+func (r *runner) record(entries ...entry) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range entries {
+		e.date = time.Now()
+		e.commit = r.commit
+		e.seed = cmp.Or(e.seed, r.seed, 1)
+		if err := appendEntry(filepath.Join(r.top, historyFile), e); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -97,7 +128,14 @@ func (r *runner) start(ctx context.Context, j job, ended func([]*result)) ([]*re
 	if err != nil {
 		return nil, err
 	}
-	results := readResults(io.TeeReader(events, log), ended)
+	c := collector{ended: ended, limit: j.limit, quit: func(pkg string) {
+		folder := ""
+		if j.manyPackages {
+			folder = filepath.Join(r.top, pkg)
+		}
+		quitTests(cmd.Process.Pid, folder)
+	}}
+	results := c.read(io.TeeReader(events, log))
 	return results, cmd.Wait()
 }
 

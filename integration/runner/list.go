@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"maps"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 // source has the tests of a package that need more than 'go test'.
 type source struct {
 	marked  []string // tests that call a mark of package tier, directly or through functions of their package
+	parents []string // those of them that have no mark of their own, so their subtests may have it
 	fuzzers []string
 }
 
@@ -56,6 +58,9 @@ func readSources(top string) (map[string]source, error) {
 				s.fuzzers = append(s.fuzzers, name)
 			} else if strings.HasPrefix(name, "Test") && callsMark(all[name], all, map[string]bool{}) {
 				s.marked = append(s.marked, name)
+				if !slices.ContainsFunc(all[name].Body.List, isMark) {
+					s.parents = append(s.parents, name)
+				}
 			}
 		}
 		sources[pkg] = s
@@ -69,15 +74,28 @@ func callsMark(f *ast.FuncDecl, all map[string]*ast.FuncDecl, seen map[string]bo
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.SelectorExpr:
-			if pkg, is := n.X.(*ast.Ident); is && pkg.Name == "tier" {
-				found = found || slices.Contains([]string{"System", "Soak", "Bench", "Packages"}, n.Sel.Name)
-			}
+			found = found || namesMark(n)
 		case *ast.Ident:
 			found = found || all[n.Name] != nil && !seen[n.Name] && callsMark(all[n.Name], all, seen)
 		}
 		return !found
 	})
 	return found
+}
+
+// namesMark reports whether an expression is the name of a mark, such as tier.System.
+func namesMark(e ast.Expr) bool {
+	return slices.Contains([]string{"tier.System", "tier.Soak", "tier.Bench", "tier.Packages"}, types.ExprString(e))
+}
+
+// isMark reports whether a statement is the call of a mark.
+func isMark(s ast.Stmt) bool {
+	statement, is := s.(*ast.ExprStmt)
+	if !is {
+		return false
+	}
+	call, is := statement.X.(*ast.CallExpr)
+	return is && namesMark(call.Fun)
 }
 
 // marked is a test or subtest with its mark.
@@ -95,21 +113,36 @@ func inTier(tests []marked, in tier.Name) []marked {
 
 // list returns the selected tests of a tier.
 func (r *runner) list(ctx context.Context, in tier.Name) ([]marked, error) {
-	tests, err := r.listAll(ctx)
-	return slices.DeleteFunc(inTier(tests, in), func(m marked) bool { return !r.only.MatchString(m.name()) }), err
-}
-
-// listAll returns all marked tests. It compiles their packages.
-func (r *runner) listAll(ctx context.Context) (tests []marked, err error) {
 	sources, err := readSources(r.top)
 	if err != nil {
 		return nil, err
 	}
-	fmt.Println("Compiling and listing the tests.")
-	for _, pkg := range slices.Sorted(maps.Keys(sources)) {
-		if len(sources[pkg].marked) == 0 {
-			continue
+	tests, err := r.listPackages(ctx, sources, r.selectedPackages(sources))
+	return r.selected(inTier(tests, in)), err
+}
+
+// selected returns those of some tests that the pattern matches.
+func (r *runner) selected(tests []marked) []marked {
+	return slices.DeleteFunc(slices.Clone(tests), func(m marked) bool { return !r.only.MatchString(m.name()) })
+}
+
+// selectedPackages returns the packages that may have a selected test.
+func (r *runner) selectedPackages(sources map[string]source) (packages []string) {
+	for pkg, s := range sources {
+		if s.maySelect(r.only, pkg) {
+			packages = append(packages, pkg)
 		}
+	}
+	return packages
+}
+
+// listPackages returns the marked tests of some packages. It links their programs.
+func (r *runner) listPackages(ctx context.Context, sources map[string]source, packages []string) (tests []marked, err error) {
+	packages = slices.DeleteFunc(packages, func(pkg string) bool { return len(sources[pkg].marked) == 0 })
+	slices.Sort(packages)
+	packages = slices.Compact(packages)
+	fmt.Printf("Packages to compile and list: %d.\n", len(packages))
+	for _, pkg := range packages {
 		program, err := r.compile(ctx, build{pkg: pkg})
 		if err != nil {
 			return nil, err
@@ -128,14 +161,21 @@ func (r *runner) listAll(ctx context.Context) (tests []marked, err error) {
 	return tests, nil
 }
 
-// checkListed returns an error if a test has skipped itself with a mark that the listing would miss.
+// checkListed returns an error if a test has skipped itself with a mark that a listing or a selection would miss.
 func (r *runner) checkListed(results []*result) error {
 	sources, err := readSources(r.top)
+	if err != nil {
+		return err
+	}
 	for _, result := range results {
-		parent, _, _ := strings.Cut(result.test, "/")
-		if _, found := result.mark(); found && err == nil && !slices.Contains(sources[result.pkg].marked, parent) {
+		parent, subtest, _ := strings.Cut(result.test, "/")
+		switch _, found := result.mark(); {
+		case !found:
+		case !slices.Contains(sources[result.pkg].marked, parent):
 			return fmt.Errorf("no tier would run %s %s: found its mark in a method or another package, expected it in the test", result.pkg, result.test)
+		case strings.Trim(subtest, subtestLetters) != "":
+			return fmt.Errorf("ONLY could miss %s %s: found the name %q, expected only a to z, digits and hyphens", result.pkg, result.test, subtest)
 		}
 	}
-	return err
+	return nil
 }

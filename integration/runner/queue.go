@@ -10,22 +10,24 @@ import (
 // turn is one run of a scenario.
 type turn struct {
 	scenario
-	seed   int  // 0 until it is drawn
-	repeat bool // of a run that did not pass
+	seed   int   // 0 until it is drawn
+	former entry // the run that did not pass, and that this one repeats; zero if there is none
 }
 
+func (t turn) repeats() bool { return t.former.verdict != "" }
+
 // queue orders the runs of soak: the failed ones first, then the scenarios with the oldest result.
-// If the time is limited, a third of it goes to new seeds.
+// It can give a third of the time to further seeds.
 type queue struct {
 	turns  []turn
-	seeded []scenario // the next one to get a further seed comes first; empty if the time is not limited
+	seeded []scenario // the next one to get a further seed comes first; empty if there are none
 
-	omitted      []turn        // repeats for which no time was left
+	omitted      []turn        // turns for which no time was left
 	all, onSeeds time.Duration // the usual durations of the turns so far
 }
 
 // newQueue returns a queue with one turn for each scenario, or for each of its seeds that did not pass.
-func newQueue(scenarios []scenario, h history, limited bool) *queue {
+func newQueue(scenarios []scenario, h history, furtherSeeds bool) *queue {
 	dates := map[string]time.Time{}
 	for _, s := range scenarios {
 		dates[s.name] = h.last(s.name).date
@@ -39,12 +41,12 @@ func newQueue(scenarios []scenario, h history, limited bool) *queue {
 	for _, s := range scenarios {
 		open := h.open(s.name)
 		for _, e := range open {
-			q.turns = append(q.turns, turn{s, e.seed, true})
+			q.turns = append(q.turns, turn{s, e.seed, e})
 		}
 		if len(open) == 0 {
 			others = append(others, turn{scenario: s})
 		}
-		if s.seeded && limited {
+		if s.seeded && furtherSeeds {
 			q.seeded = append(q.seeded, s)
 		}
 	}
@@ -55,7 +57,7 @@ func newQueue(scenarios []scenario, h history, limited bool) *queue {
 // next returns the next turn that usually ends within the time left, or false if there is none.
 func (q *queue) next(left time.Duration) (turn, bool) {
 	q.turns = slices.DeleteFunc(q.turns, func(t turn) bool {
-		if t.usual > left && t.repeat {
+		if t.usual > left {
 			q.omitted = append(q.omitted, t)
 		}
 		return t.usual > left
@@ -63,7 +65,7 @@ func (q *queue) next(left time.Duration) (turn, bool) {
 	q.seeded = slices.DeleteFunc(q.seeded, func(s scenario) bool { return s.usual > left })
 	var t turn
 	switch seedsAreDue := len(q.seeded) > 0 && 3*q.onSeeds < q.all; {
-	case len(q.turns) > 0 && (q.turns[0].repeat || !seedsAreDue):
+	case len(q.turns) > 0 && (q.turns[0].repeats() || !seedsAreDue):
 		t, q.turns = q.turns[0], q.turns[1:]
 	case len(q.seeded) > 0:
 		t.scenario = q.seeded[0]
@@ -73,7 +75,7 @@ func (q *queue) next(left time.Duration) (turn, bool) {
 		return t, false
 	}
 	q.all += t.usual
-	if t.seeded && !t.repeat {
+	if t.seeded && !t.repeats() {
 		t.seed = 2 + rand.IntN(1_000_000_000) // other tiers have the seed 1
 		q.onSeeds += t.usual
 	}

@@ -22,16 +22,31 @@ const (
 	passed       verdict = "pass"
 	failed       verdict = "fail"
 	skipped      verdict = "skip"
-	inconclusive verdict = "inconclusive" // a time limit was missed during a stall of the machine
+	inconclusive verdict = "inconclusive"  // a time limit was missed during a stall of the machine
+	knownFailure verdict = "known failure" // a night has the faults that failing-nights.txt lists, and no other
+	stopped      verdict = "stopped"       // its program was ended, because another test hung
 )
+
+// succeeded reports whether a verdict leaves the exit code at 0.
+func (v verdict) succeeded() bool { return v == passed || v == knownFailure }
 
 // result is that of a test, or of a whole package if the test has no name.
 type result struct {
 	pkg, test  string
 	verdict    verdict // empty until the test ends
 	took       time.Duration
+	load       float64 // of the machine at its end
 	output     strings.Builder
 	attributes map[string]string
+
+	paused bool      // it waits for its turn among parallel tests
+	since  time.Time // of the last start, pause or end of the test or of a subtest
+	hung   bool      // it has exceeded its time limit
+}
+
+// within reports whether the result is that of a test or of one of its subtests. All are within "".
+func (r *result) within(test string) bool {
+	return test == "" || strings.HasPrefix(r.test+"/", test+"/")
 }
 
 // event is a line of 'go test -json'. See 'go doc cmd/test2json'.
@@ -40,41 +55,110 @@ type event struct {
 	Elapsed                                               float64
 }
 
-// readResults returns the results in a stream of events. It calls ended with those of each package.
-// A test without an end has failed, because its program has crashed or timed out.
-func readResults(events io.Reader, ended func([]*result)) (all []*result) {
-	index, open := map[[2]string]*result{}, map[string][]*result{}
-	end := func(pkg string) {
-		for _, r := range open[pkg] {
-			r.verdict = cmp.Or(r.verdict, failed)
+// collector turns a stream of events into results.
+type collector struct {
+	ended func([]*result)                 // gets the results of each package
+	limit func(test string) time.Duration // nil if the tests have no time limits
+	quit  func(pkg string)                // ends the program of a package with a hung test
+
+	all   []*result
+	index map[[2]string]*result // by package and test
+	open  map[string][]*result  // of the packages that have not ended
+}
+
+// read returns the results in a stream of events.
+func (c *collector) read(events io.Reader) []*result {
+	c.index, c.open = map[[2]string]*result{}, map[string][]*result{}
+	lines := make(chan []byte)
+	go func() {
+		defer close(lines)
+		for buffered := bufio.NewReader(events); ; {
+			line, err := buffered.ReadBytes('\n')
+			if err != nil {
+				return
+			}
+			lines <- line
 		}
-		ended(open[pkg])
-		delete(open, pkg)
+	}()
+	for ticks := time.Tick(time.Second); ; {
+		select {
+		case now := <-ticks:
+			c.quitHung(now)
+		case line, more := <-lines:
+			if more {
+				c.add(line)
+				continue
+			}
+			for pkg := range c.open {
+				c.end(pkg)
+			}
+			return c.all
+		}
 	}
-	for lines := bufio.NewReader(events); ; {
-		line, err := lines.ReadBytes('\n')
-		if err != nil {
-			break
+}
+
+// add applies a line of the stream.
+func (c *collector) add(line []byte) {
+	var e event
+	if json.Unmarshal(line, &e) != nil || e.ImportPath != "" {
+		fmt.Print(cmp.Or(e.Output, string(line))) // of the go command or the compiler
+		return
+	}
+	pkg := strings.TrimPrefix(e.Package, module)
+	r := c.index[[2]string{pkg, e.Test}]
+	if r == nil {
+		r = &result{pkg: pkg, test: e.Test, attributes: map[string]string{}, since: time.Now()}
+		c.index[[2]string{pkg, e.Test}] = r
+		c.open[pkg] = append(c.open[pkg], r)
+		c.all = append(c.all, r)
+	}
+	r.apply(e)
+	if e.Action != "output" && e.Action != "attr" { // a hung test may still print
+		for _, parent := range c.open[pkg] {
+			if r.within(parent.test) {
+				parent.since = time.Now()
+			}
 		}
-		var e event
-		if json.Unmarshal(line, &e) != nil || e.ImportPath != "" {
-			fmt.Print(cmp.Or(e.Output, string(line))) // of the go command or the compiler
+	}
+	if r.test == "" && r.verdict != "" {
+		c.end(pkg)
+	}
+}
+
+// quitHung ends the program of each package in which a test has exceeded its time limit.
+func (c *collector) quitHung(now time.Time) {
+	if c.limit == nil {
+		return
+	}
+	for pkg, results := range c.open {
+		late := overdue(results, c.limit, now)
+		if late == nil || slices.ContainsFunc(results, func(r *result) bool { return r.hung }) {
 			continue
 		}
-		pkg := strings.TrimPrefix(e.Package, module)
-		r := index[[2]string{pkg, e.Test}]
-		if r == nil {
-			r = &result{pkg: pkg, test: e.Test, attributes: map[string]string{}}
-			index[[2]string{pkg, e.Test}], open[pkg], all = r, append(open[pkg], r), append(all, r)
-		}
-		if r.apply(e); r.test == "" && r.verdict != "" {
-			end(pkg)
+		late.hung = true
+		late.took = now.Sub(late.since)
+		fmt.Fprintf(&late.output, "--- HUNG: %s %s has not ended within its time limit of %s\n", pkg, late.test, c.limit(late.test))
+		c.quit(pkg)
+	}
+}
+
+// end gives a verdict to the tests of a package that have none. They have failed, because their
+// program has crashed, unless it was ended because of another test.
+func (c *collector) end(pkg string) {
+	results := c.open[pkg]
+	hung := slices.IndexFunc(results, func(r *result) bool { return r.hung })
+	for _, r := range results {
+		switch {
+		case r.verdict != "" && !r.hung:
+		case hung >= 0 && results[hung].test != "" && !results[hung].within(r.test):
+			r.verdict = stopped
+		default:
+			r.verdict = failed
+			r.load = machineLoad()
 		}
 	}
-	for pkg := range open {
-		end(pkg)
-	}
-	return all
+	c.ended(results)
+	delete(c.open, pkg)
 }
 
 func (r *result) apply(e event) {
@@ -85,10 +169,18 @@ func (r *result) apply(e event) {
 		}
 	case "attr":
 		r.attributes[e.Key] = e.Value
+	case "pause", "cont":
+		r.paused = e.Action == "pause"
 	case "pass", "fail", "skip":
-		r.verdict, r.took = verdict(e.Action), time.Duration(e.Elapsed*float64(time.Second))
-		if r.verdict == skipped && r.attributes[testkit.Inconclusive] != "" {
+		r.verdict = verdict(e.Action)
+		r.took = time.Duration(e.Elapsed * float64(time.Second))
+		r.load = machineLoad()
+		switch {
+		case r.verdict != skipped:
+		case r.attributes[testkit.Inconclusive] != "":
 			r.verdict = inconclusive
+		case r.attributes[testkit.KnownFailure] != "":
+			r.verdict = knownFailure
 		}
 	}
 }
@@ -133,7 +225,7 @@ func judge(results []*result) verdict {
 	has := func(v verdict) bool {
 		return slices.ContainsFunc(results, func(r *result) bool { return r.verdict == v && (v != passed || !parents[[2]string{r.pkg, r.test}]) })
 	}
-	for _, v := range []verdict{failed, inconclusive, passed} {
+	for _, v := range []verdict{failed, stopped, inconclusive, knownFailure, passed} {
 		if has(v) {
 			return v
 		}
@@ -148,8 +240,11 @@ func describe(title string, results []*result) string {
 	word, elsewhere := "ok  ", map[tier.Name]int{}
 	for _, r := range results {
 		took = max(took, r.took)
-		if r.verdict == failed || r.verdict == inconclusive {
+		switch r.verdict {
+		case failed, inconclusive, stopped: // the goroutines of a hung test may be in the output of another
 			text.WriteString(r.output.String())
+			word = strings.ToUpper(string(judge(results)))
+		case knownFailure:
 			word = strings.ToUpper(string(judge(results)))
 		}
 		if m, marked := r.mark(); marked {
@@ -168,6 +263,10 @@ func describe(title string, results []*result) string {
 // summarize prints the slowest tests, the failed ones with their messages, and the totals.
 func (r *runner) summarize() {
 	tests := slices.DeleteFunc(slices.Clone(r.finished), func(t *result) bool { return t.test == "" })
+	// A parent passes if its subtest has a known failure, and must not count as passed for it.
+	tests = slices.DeleteFunc(tests, func(t *result) bool {
+		return t.verdict == passed && slices.ContainsFunc(r.finished, func(o *result) bool { return o.verdict == knownFailure && o.pkg == t.pkg && o.within(t.test) })
+	})
 	if len(tests) == 0 {
 		return
 	}
@@ -178,12 +277,22 @@ func (r *runner) summarize() {
 		fmt.Printf("%7.1fs  %s %s\n", t.took.Seconds(), t.pkg, t.test)
 	}
 	for _, t := range tests {
-		if count[t.verdict]++; t.verdict == failed || t.verdict == inconclusive {
+		count[t.verdict]++
+		switch {
+		case t.hung:
+			fmt.Printf("hung: %s %s\n%s", t.pkg, t.test, t.messages())
+		case t.verdict == knownFailure:
+			fmt.Printf("%s: %s %s: %s\n", t.verdict, t.pkg, t.test, t.attributes[testkit.KnownFailure])
+		case t.verdict == failed || t.verdict == inconclusive:
 			fmt.Printf("%s: %s %s\n%s", t.verdict, t.pkg, t.test, t.messages())
 		}
 	}
 	fmt.Printf("The output of all tests is in %s.\n", r.logs)
-	fmt.Printf("%d passed, %d failed, %d skipped\n", count[passed], count[failed]+count[inconclusive], count[skipped])
+	fmt.Printf("%d passed, %d failed, %d skipped", count[passed], count[failed]+count[inconclusive], count[skipped])
+	if n := count[knownFailure]; n > 0 {
+		fmt.Printf(", known failures: %d", n)
+	}
+	fmt.Println()
 }
 
 // firstTier returns the tier that runs a marked test most often.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,13 +16,39 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// TestVerdicts runs real tests that end in every way.
-func TestVerdicts(t *testing.T) {
-	r := &runner{top: testkit.Path(t, "."), logs: t.TempDir()}
+// newRunner returns a runner for an empty repository on an idle machine.
+func newRunner(t *testing.T) *runner {
+	t.Helper()
+	r := &runner{top: t.TempDir(), logs: t.TempDir(), only: regexp.MustCompile(""), cores: 2, commit: "c0", load: func() float64 { return 0 }}
+	testkit.WriteFiles(t, r.top, map[string]string{historyFile: historyHeader})
+	return r
+}
+
+// reread reads the history again, as the next command would. It returns its lines as "SCENARIO: RESULT".
+func (r *runner) reread(t *testing.T) (lines []string) {
+	t.Helper()
+	var err error
+	if r.history, err = readHistory(filepath.Join(r.top, historyFile)); err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range r.history {
+		lines = append(lines, fmt.Sprint(e.scenario, ": ", e.verdict))
+	}
+	return lines
+}
+
+// linkEndings returns a program with tests that end in every way.
+func linkEndings(t *testing.T) string {
+	t.Helper()
 	program := filepath.Join(t.TempDir(), "endings.test")
 	if err := command(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-w", "-o", program, "./testdata/endings").Run(); err != nil {
 		t.Fatal(err)
 	}
+	return program
+}
+
+func TestVerdicts(t *testing.T) {
+	r, program := newRunner(t), linkEndings(t)
 	for test, want := range map[string]verdict{
 		"Passes":                  passed,
 		"Passes|InAnotherTier":    passed,
@@ -38,6 +65,8 @@ func TestVerdicts(t *testing.T) {
 		"WaitsWithoutStall":       failed,
 		"RowNeverArrives":         failed,
 		"TwoWritersAfterTheStall": failed,
+		"Passes|KnownFailure":     knownFailure,
+		"KnownAndNewFailure":      failed,
 		"Parent":                  failed, // of subtests that did not run
 	} {
 		j := job{log: test, tier: tier.Testing, command: testCommand(nil, ".", program, "-test.run=^Test("+test+")$")}
@@ -45,6 +74,103 @@ func TestVerdicts(t *testing.T) {
 		if found := judge(results); found != want {
 			t.Errorf("%s: found %s, expected %s\n%s", test, found, want, describe(test, results))
 		}
+	}
+}
+
+func TestHungTestCostsOnlyItsOwnLimit(t *testing.T) {
+	r, program := newRunner(t), linkEndings(t)
+	for _, c := range []struct {
+		tests []string
+		want  []string // in the order of their results
+	}{
+		{[]string{"Passes", "WaitsForItsTurn", "Hangs", "ComesLast"}, []string{"Passes: pass", "Hangs: fail", "WaitsForItsTurn: pass", "ComesLast: pass"}},
+		{[]string{"HangsAfterItsSubtest", "ComesLast"}, []string{"HangsAfterItsSubtest: fail", "ComesLast: pass"}},
+		{[]string{"Crashes", "KnownFailure"}, []string{"Crashes: fail", "KnownFailure: known failure"}},
+	} {
+		b := batch{tier: tier.Testing, recorded: true}
+		for _, name := range c.tests {
+			b.tests = append(b.tests, marked{pkg: ".", test: "Test" + name})
+		}
+		limit := func(test string) time.Duration {
+			if strings.HasPrefix(test, "TestHangs") || test == "" && c.tests[0] == "HangsAfterItsSubtest" {
+				return 3 * time.Second
+			}
+			return time.Hour
+		}
+		before := len(r.reread(t))
+		if r.passBatch(t.Context(), b, func(flags []string) []string { return testCommand(nil, ".", program, flags...) }, limit) == nil {
+			t.Errorf("%s: found no error", c.tests)
+		}
+		var found []string
+		for _, line := range r.reread(t)[before:] {
+			found = append(found, strings.NewReplacer(". Test", "", " in make test", "").Replace(line))
+		}
+		if diff := cmp.Diff(c.want, found); diff != "" {
+			t.Errorf("%s: %s", c.tests, diff)
+		}
+	}
+}
+
+func TestWaitingIsNoHang(t *testing.T) {
+	long := today.Add(-time.Hour)
+	results := []*result{
+		{since: long},
+		{test: "TestParent", since: long},
+		{test: "TestParent/child", since: long, paused: true},
+		{test: "TestEnded", since: long, verdict: passed},
+		{test: "TestBusy", since: today.Add(-time.Minute)},
+	}
+	limit := func(string) time.Duration { return time.Minute }
+	if late := overdue(results, limit, today); late != nil {
+		t.Errorf("found %q overdue, expected none", late.test)
+	}
+	if late := overdue(results, limit, today.Add(time.Second)); late != results[4] {
+		t.Errorf("found %v overdue, expected TestBusy", late)
+	}
+}
+
+// TestFuzzerEndsByTime would need half an hour for 20,000 inputs.
+func TestFuzzerEndsByTime(t *testing.T) {
+	t.Setenv("PHAROS_CACHE", t.TempDir())
+	r, program, s := newRunner(t), linkEndings(t), fuzzer(".", "FuzzSlowly", 5*time.Second)
+	j := job{log: s.name, tier: s.tier, command: testCommand(s.wrapper, ".", program, append(s.flags, "-test.run="+s.tests)...)}
+	if v, results := r.run(t.Context(), j); v != passed {
+		t.Errorf("found %s, expected %s\n%s", v, passed, describe(s.name, results))
+	}
+}
+
+func TestOnlyNeededPackagesAreLinked(t *testing.T) {
+	sources := map[string]source{
+		"integration/bgp":       {marked: []string{"TestRoutes"}},
+		"integration/databases": {marked: []string{"TestPair", "TestRoles"}, parents: []string{"TestPair"}},
+		"integration/shop":      {marked: []string{"TestNights"}, parents: []string{"TestNights"}},
+		"store":                 {marked: []string{"TestS3"}},
+		"zones":                 {fuzzers: []string{"FuzzParse"}},
+	}
+	for pattern, want := range map[string]string{
+		"":                           "bgp databases shop store",
+		"TestRoutes":                 "bgp",
+		"TestRoutes|TestS3$":         "bgp store",
+		"^store":                     "store",
+		"integration/shop":           "shop",
+		"databases.*Pair/":           "databases",
+		"Nights/(drain|quiet)-maria": "shop",
+		"TestPair/site-dead$":        "databases",
+		"site-dead":                  "databases shop", // only the programs can list their subtests
+		"(?i)SITE-DEAD":              "databases shop",
+		"TestRoles/grant":            "", // its mark is on the whole test
+		"FuzzParse":                  "",
+	} {
+		var found []string
+		for _, pkg := range (&runner{only: regexp.MustCompile(pattern)}).selectedPackages(sources) {
+			found = append(found, filepath.Base(pkg))
+		}
+		if slices.Sort(found); strings.Join(found, " ") != want {
+			t.Errorf("%q: found %q, expected %q", pattern, found, want)
+		}
+	}
+	if found := (&runner{only: regexp.MustCompile("store.*MinIO")}).variedPackages(sources); !slices.Equal(found, []string{"store"}) {
+		t.Errorf("found the variants of %q, expected those of store", found)
 	}
 }
 
@@ -58,7 +184,7 @@ func TestTable(t *testing.T)  { t.Run("a", scenario) }
 func FuzzIt(f *testing.F)     {}`, "part/b_test.go": `package part
 func scenario(t *testing.T) { tier.Soak(t, time.Minute) }`})
 	sources, err := readSources(top)
-	want := map[string]source{"part": {marked: []string{"TestDirect", "TestTable"}, fuzzers: []string{"FuzzIt"}}}
+	want := map[string]source{"part": {marked: []string{"TestDirect", "TestTable"}, parents: []string{"TestTable"}, fuzzers: []string{"FuzzIt"}}}
 	if diff := cmp.Diff(want, sources, cmp.AllowUnexported(source{})); err != nil || diff != "" {
 		t.Errorf("%v\n%s", err, diff)
 	}
@@ -91,11 +217,11 @@ func TestProblems(t *testing.T) {
 	h := past(t, "3 fixed 1 fail", "2 fixed 1 pass", "2 seeded 7 fail", "1 seeded 8 pass", "15 old 1 pass", "1 stalled 1 inconclusive", "1 racy 1 fail", "1 racy 1 pass")
 	var found []string
 	for _, name := range []string{"fixed", "seeded", "old", "stalled", "racy", "new"} {
-		found = append(found, h.problems(name, today)...)
+		found = append(found, h.problems(name, recently(today))...)
 	}
 	want := []string{
 		"fail          seeded (seed 7, commit c2, 2030-03-18)",
-		"too old       old (2030-03-05)",
+		"too old       old (commit c15, 2030-03-05)",
 		"inconclusive  stalled (seed 1, commit c1, 2030-03-19)",
 		"fail          racy (seed 1, commit c1, 2030-03-19)",
 		"never ran     new",
@@ -107,7 +233,7 @@ func TestProblems(t *testing.T) {
 
 func TestNights(t *testing.T) {
 	h := past(t, "20 old 1 pass 0 a=1,b=1", "2 first 1 pass 0 a=3,b=0", "1 second 1 fail 2 a=0,b=0", "1 other 1 pass")
-	if judged, truthful, unused := h.nights(today.Add(-staleAfter)); judged != 2 || truthful != 1 || !slices.Equal(unused, []string{"b"}) {
+	if judged, truthful, unused := h.nights(recently(today)); judged != 2 || truthful != 1 || !slices.Equal(unused, []string{"b"}) {
 		t.Errorf("found %d of %d and the unused rules %q, expected 1 of 2 and b", truthful, judged, unused)
 	}
 }

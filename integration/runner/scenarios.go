@@ -17,14 +17,16 @@ import (
 type scenario struct {
 	name string
 	build
-	tests  string    // the pattern for -test.run
-	tier   tier.Name // whose form of the tests runs
-	usual  time.Duration
-	seeded bool
-	alone  bool
-	flags  []string
-	peer   string // a script of integration/peers that must be fetched first, or ""
-	env    []string
+	tests   string        // the pattern for -test.run
+	tier    tier.Name     // whose form of the tests runs
+	usual   time.Duration // as declared, until scenarios replaces it by the recorded one
+	limit   time.Duration
+	seeded  bool
+	alone   bool
+	flags   []string
+	wrapper []string // a command that starts the program in the root
+	peer    string   // a script of integration/peers that must be fetched first, or ""
+	env     []string
 }
 
 // variants run tests of other tiers with another peer, or with the race detector.
@@ -76,11 +78,11 @@ func variants(tests []marked) (all []scenario) {
 
 // scenarios returns the selected scenarios: marked tests, variants and fuzzers.
 func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
-	tests, err := r.listAll(ctx)
+	sources, err := readSources(r.top)
 	if err != nil {
 		return nil, err
 	}
-	sources, err := readSources(r.top)
+	tests, err := r.listPackages(ctx, sources, append(r.selectedPackages(sources), r.variedPackages(sources)...))
 	if err != nil {
 		return nil, err
 	}
@@ -90,17 +92,47 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 		s.usual, s.seeded, s.alone, s.peer = m.Duration, m.Seeded, m.Alone, m.Peer
 		all = append(all, s)
 	}
+	for i, s := range all {
+		all[i].usual = r.history.planned(s.name, s.usual)
+		all[i].limit = r.history.limit(s.name, s.usual)
+	}
 	for _, pkg := range slices.Sorted(maps.Keys(sources)) {
 		for _, name := range sources[pkg].fuzzers {
-			// A number of runs, not a time: with a time, go test may report its own deadline as a finding.
-			flags := []string{"-test.fuzz=" + exactly(name), "-test.fuzztime=20000x", "-test.fuzzminimizetime=10x", "-test.parallel=1", "-test.fuzzcachedir=" + filepath.Join(cache(), "fuzz", pkg)}
-			all = append(all, scenario{name: pkg + " " + name, build: build{pkg: pkg, fuzz: true}, tests: "^$", tier: tier.Soaking, usual: 20 * time.Second, flags: flags})
+			all = append(all, fuzzer(pkg, name, fuzzTime))
 		}
 	}
 	if all = slices.DeleteFunc(all, func(s scenario) bool { return !r.only.MatchString(s.name) }); len(all) == 0 {
 		return nil, r.nothingSelected()
 	}
 	return all, nil
+}
+
+// variedPackages returns the packages that may have a selected variant.
+func (r *runner) variedPackages(sources map[string]source) (packages []string) {
+	var assumed []marked // only the listing can tell which packages have system tests
+	for pkg := range sources {
+		assumed = append(assumed, marked{pkg: pkg, Mark: tier.Mark{Tiers: []tier.Name{tier.SystemTesting}}})
+	}
+	for _, s := range variants(assumed) {
+		if r.only.MatchString(s.name) {
+			packages = append(packages, s.pkg)
+		}
+	}
+	return packages
+}
+
+// fuzzTime is the time of each fuzzer.
+const fuzzTime = 20 * time.Second
+
+// fuzzer returns the scenario that runs a fuzzer for a time.
+func fuzzer(pkg, name string, length time.Duration) scenario {
+	return scenario{
+		name: pkg + " " + name, build: build{pkg: pkg, fuzz: true}, tests: "^$", tier: tier.Soaking,
+		usual: length, limit: timeLimit(length),
+		// An interrupt ends it cleanly. With -test.fuzztime, go test may report its own deadline as a finding.
+		wrapper: []string{"timeout", "--foreground", "--preserve-status", "--signal=INT", "--kill-after=2m", fmt.Sprint(length.Seconds())},
+		flags:   []string{"-test.fuzz=" + exactly(name), "-test.fuzzminimizetime=10x", "-test.parallel=1", "-test.fuzzcachedir=" + filepath.Join(cache(), "fuzz", pkg)},
+	}
 }
 
 // cores returns the share of the processors to reserve for a scenario. It covers its peaks, not only its mean.
@@ -128,10 +160,10 @@ func (r *runner) job(ctx context.Context, s scenario, seed int) (job, error) {
 	if s.seeded {
 		name += fmt.Sprint(" seed ", seed)
 	}
-	flags := []string{"-test.run=" + s.tests, "-test.parallel=2", fmt.Sprint("-test.timeout=", 2*s.usual+15*time.Minute)}
+	flags := []string{"-test.run=" + s.tests, "-test.parallel=2", fmt.Sprint("-test.timeout=", s.limit)}
 	return job{
 		name: name, log: name + time.Now().UTC().Format(" 20060102T150405"), tier: s.tier, seed: seed,
 		env:     append([]string{"PHAROS=" + filepath.Join(r.top, coveredProgram)}, s.env...),
-		command: testCommand([]string{r.peer("debian")}, s.pkg, program, slices.Concat(flags, s.flags, r.keepArtifacts())...),
+		command: testCommand(append([]string{r.peer("debian")}, s.wrapper...), s.pkg, program, slices.Concat(flags, s.flags, r.keepArtifacts())...),
 	}, err
 }

@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
-	"os/exec"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,30 +14,68 @@ import (
 )
 
 // soak runs scenarios side by side, and adds each result to the history. It goes on after failures.
-// Without a limit and a selection, it runs the scenarios that soakStatus lists.
 func (r *runner) soak(ctx context.Context) error {
 	scenarios, err := r.scenarios(ctx)
 	if err != nil {
 		return err
 	}
-	h, err := readHistory(historyFile)
+	p, err := r.period(ctx)
 	if err != nil {
 		return err
 	}
-	if r.limit == 0 && r.only.String() == "" {
-		scenarios = slices.DeleteFunc(scenarios, func(s scenario) bool { return h.problems(s.name, time.Now()) == nil })
+	q, unfixed := r.queue(scenarios, p)
+	if len(q.turns) == 0 {
+		fmt.Printf("Found nothing to run: each selected scenario has a result %s.\n", p.text)
+		return unfixed
 	}
 	if err := r.buildCovered(ctx); err != nil {
 		return err
 	}
+	return errors.Join(r.playAll(ctx, q, r.play), unfixed, r.reportCoverage(ctx))
+}
+
+// period returns the period whose results count.
+func (r *runner) period(ctx context.Context) (period, error) {
+	if r.since == "" {
+		return recently(time.Now()), nil
+	}
+	return sinceCommit(ctx, r.top, r.since)
+}
+
+// queue returns the turns of soak. With a commit, or without a limit and a selection, it has only the
+// scenarios that soakStatus lists. The error names the failures that it leaves out.
+func (r *runner) queue(scenarios []scenario, p period) (q *queue, unfixed error) {
+	continues := r.since != ""
+	if continues || r.limit == 0 && r.only.String() == "" {
+		scenarios = slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return r.history.problems(s.name, p) == nil })
+	}
+	q = newQueue(scenarios, r.history, r.limit > 0 && !continues)
+	q.turns = slices.DeleteFunc(q.turns, func(t turn) bool {
+		// On the same code, even a pass would leave the failure open.
+		hasResult := continues && t.former.commit == r.commit && t.former.verdict != inconclusive
+		switch {
+		case !hasResult:
+		case t.former.verdict == knownFailure:
+			fmt.Printf("%s: %s\n", knownFailure, t.name)
+		default:
+			unfixed = errors.Join(unfixed, fmt.Errorf("%s, seed %d: has failed on this commit, and runs again on the next one", t.name, t.seed))
+		}
+		return hasResult
+	})
+	return q, unfixed
+}
+
+// playAll plays the turns of a queue, as many at a time as the cores and the load allow.
+func (r *runner) playAll(ctx context.Context, q *queue, play func(context.Context, turn) (verdict, error)) error {
 	const perCore = 100 // a semaphore counts whole numbers
 	whole := int64(perCore * max(r.cores, 1))
-	cores, commit := semaphore.NewWeighted(whole), currentCommit(ctx)
-	q, end := newQueue(scenarios, h, r.limit > 0), time.Now().Add(cmp.Or(r.limit, math.MaxInt64))
+	cores := semaphore.NewWeighted(whole)
+	end := time.Now().Add(cmp.Or(r.limit, math.MaxInt64))
 	var running sync.WaitGroup
 	var mu sync.Mutex // guards errs
 	var errs []error
-	for t, more := q.next(time.Until(end)); more; t, more = q.next(time.Until(end)) {
+	started := 0
+	for t, more := q.next(time.Until(end)); more && ctx.Err() == nil; t, more = q.next(time.Until(end)) {
 		if t.seeded && r.seed > 0 {
 			t.seed = r.seed
 		}
@@ -48,68 +83,78 @@ func (r *runner) soak(ctx context.Context) error {
 		if t.alone {
 			share = whole
 		}
-		if cores.Acquire(ctx, share) != nil {
-			break
+		if r.admit(ctx, t, end, cores, share) != nil {
+			q.omitted = append(q.omitted, t)
+			continue
 		}
+		started++
 		running.Go(func() {
 			defer cores.Release(share)
-			v, err := r.play(ctx, t, commit)
+			v, err := play(ctx, t)
 			if v == inconclusive && err == nil {
-				v, err = r.play(ctx, t, commit)
+				v, err = play(ctx, t)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if v != passed && ctx.Err() == nil {
+			if !v.succeeded() && ctx.Err() == nil {
 				errs = append(errs, fmt.Errorf("%s, seed %d: %s", t.name, t.seed, v), err)
 			}
 		})
 	}
 	running.Wait()
-	for _, t := range q.omitted {
-		errs = append(errs, fmt.Errorf("%s, seed %d: found no time to repeat its failure", t.name, t.seed))
+	if ctx.Err() != nil {
+		return errors.Join(errs...)
 	}
-	if q.all == 0 && r.limit > 0 {
+	for _, t := range q.omitted {
+		if t.repeats() && t.former.verdict != knownFailure {
+			errs = append(errs, fmt.Errorf("%s, seed %d: found no time to repeat its failure", t.name, t.seed))
+		}
+	}
+	if started == 0 {
 		errs = append(errs, fmt.Errorf("found no scenario that fits into %s", r.limit))
 	}
-	return errors.Join(append(errs, r.reportCoverage(ctx))...)
+	if len(q.omitted) > 0 && r.since != "" {
+		fmt.Printf("Runs that did not fit into %s: %d. The same command continues with them.\n", r.limit, len(q.omitted))
+	}
+	return errors.Join(errs...)
+}
+
+// admit waits until a turn has its share of the cores, and the load is low. It returns an error
+// as soon as the turn can no longer finish before the end.
+func (r *runner) admit(ctx context.Context, t turn, end time.Time, cores *semaphore.Weighted, share int64) error {
+	ctx, cancel := context.WithDeadline(ctx, end.Add(-t.usual))
+	defer cancel()
+	if err := cores.Acquire(ctx, share); err != nil {
+		return err
+	}
+	if err := r.awaitLowLoad(ctx, t.name); err != nil {
+		cores.Release(share)
+		return err
+	}
+	return nil
 }
 
 // play runs a scenario once, and adds its result to the history. A run that was interrupted, or that
 // could not start, has no result.
-func (r *runner) play(ctx context.Context, t turn, commit string) (verdict, error) {
+func (r *runner) play(ctx context.Context, t turn) (verdict, error) {
 	j, err := r.job(ctx, t.scenario, t.seed)
 	if err != nil {
 		return failed, err
 	}
 	begun := time.Now()
 	v, results := r.run(ctx, j)
-	if ctx.Err() != nil {
+	if results == nil && ctx.Err() != nil {
 		return failed, ctx.Err()
 	}
-	e := entry{date: time.Now(), commit: commit, scenario: t.name, seed: t.seed, took: time.Since(begun), verdict: v}
-	if load, err := os.ReadFile("/proc/loadavg"); err == nil {
-		_, _ = fmt.Sscan(string(load), &e.load)
-	}
-	for _, result := range results {
-		e.violations, e.rules = cmp.Or(e.violations, result.attributes["violations"]), cmp.Or(e.rules, result.attributes["rules"])
-	}
-	if err := appendEntry(historyFile, e); err != nil {
+	e := newEntry(t.name, results)
+	e.seed = t.seed
+	e.verdict = v
+	e.took = time.Since(begun) // with the start of its root
+	e.load = r.load()
+	if err := r.record(e); err != nil {
 		return failed, err
 	}
 	return v, nil
-}
-
-// currentCommit returns the short name of the last commit that changed more than the history.
-// It has a plus if other files differ from it.
-func currentCommit(ctx context.Context) string {
-	name, err := exec.CommandContext(ctx, "git", "log", "-1", "--abbrev=8", "--format=%h", "--", ":!"+historyFile).Output()
-	if err != nil {
-		return "unknown"
-	}
-	if changes, _ := exec.CommandContext(ctx, "git", "status", "--porcelain", "--", ":!"+historyFile).Output(); len(changes) > 0 {
-		return strings.TrimSpace(string(name)) + "+"
-	}
-	return strings.TrimSpace(string(name))
 }
 
 // soakStatus lists the scenarios that failed, never ran or have only an old result, and the rules of
@@ -119,19 +164,19 @@ func (r *runner) soakStatus(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	h, err := readHistory(historyFile)
+	p, err := r.period(ctx)
 	if err != nil {
 		return err
 	}
 	var lines []string
 	current := 0
 	for _, s := range scenarios {
-		problems := h.problems(s.name, time.Now())
+		problems := r.history.problems(s.name, p)
 		if lines = append(lines, problems...); problems == nil {
 			current++
 		}
 	}
-	judged, truthful, unused := h.nights(time.Now().Add(-staleAfter))
+	judged, truthful, unused := r.history.nights(p)
 	for _, rule := range unused {
 		lines = append(lines, fmt.Sprintf("%-13s the rule %s of the shop's judge", "never applied", rule))
 	}
@@ -139,7 +184,7 @@ func (r *runner) soakStatus(ctx context.Context) error {
 	for _, line := range lines {
 		fmt.Println(line)
 	}
-	fmt.Printf("scenarios that have passed within 14 days, without an open failure: %d of %d\n", current, len(scenarios))
+	fmt.Printf("scenarios that have passed %s, without an open failure: %d of %d\n", p.text, current, len(scenarios))
 	fmt.Printf("nights without a false statement: %d of %d\n", truthful, judged)
 	if len(lines) > 0 {
 		return errors.New("make soak runs the listed scenarios")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/tier"
 )
@@ -17,15 +18,31 @@ import (
 const simulation = "integration/simulation"
 
 // goTest returns a job that runs packages on this host. Many tests wait, so more run at a time than there are cores.
-func goTest(log string, args ...string) job {
-	return job{log: log, tier: tier.Testing, command: append(strings.Fields("go test -json -count=1 -ldflags=-w -vet=off -timeout=20m -p=3 -parallel=6"), args...)}
+// usual is the duration of its slowest tests.
+func goTest(log string, usual time.Duration, args ...string) job {
+	return job{
+		log: log, tier: tier.Testing, manyPackages: true,
+		command: append(strings.Fields("go test -json -count=1 -ldflags=-w -vet=off -timeout=20m -p=3 -parallel=6"), args...),
+		limit:   func(string) time.Duration { return timeLimit(usual) },
+	}
+}
+
+// passAll runs jobs one after the other, also after a failure.
+func (r *runner) passAll(ctx context.Context, jobs ...job) error {
+	var errs []error
+	for _, j := range jobs {
+		_, err := r.pass(ctx, j)
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
 }
 
 // test runs the tests without a mark, and the short forms of simulations.
 func (r *runner) test(ctx context.Context) error {
-	schedules := goTest("schedules", "-tags=simulation", "-run=Schedules", "./"+simulation)
+	schedules := goTest("schedules", 0, "-tags=simulation", "-run=Schedules", "./"+simulation)
 	schedules.name = simulation + " without signatures"
-	return errors.Join(r.pass(ctx, goTest("all", "./...")), r.pass(ctx, schedules), r.checkListed(r.finished))
+	err := r.passAll(ctx, goTest("all", 0, "./..."), schedules)
+	return errors.Join(err, r.checkListed(r.finished))
 }
 
 // The race detector runs only where tests share memory between goroutines. The nodes of cmd/pharos
@@ -46,7 +63,8 @@ func (r *runner) race(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the packages: %w", err)
 	}
-	whole, short := goTest("whole", "-race"), goTest("short", "-race", "-short")
+	whole := raceJob("whole")
+	short := raceJob("short", "-short")
 	short.short = true
 	for _, path := range strings.Fields(string(out)) {
 		pkg := strings.TrimPrefix(path, module)
@@ -58,8 +76,21 @@ func (r *runner) race(ctx context.Context) error {
 			whole.command = append(whole.command, path)
 		}
 	}
-	whole.env, short.env = []string{"CGO_ENABLED=1"}, []string{"CGO_ENABLED=1"}
-	return errors.Join(r.pass(ctx, whole), r.pass(ctx, short))
+	return r.passAll(ctx, whole, short)
+}
+
+// raceJob returns a job with the race detector that still lacks its packages. It records a line for each.
+func raceJob(log string, flags ...string) job {
+	j := goTest(log, 2*time.Minute, append(flags, "-race")...)
+	j.env = []string{"CGO_ENABLED=1"}
+	j.entries = func(results []*result) []entry {
+		ran := slices.ContainsFunc(results, func(r *result) bool { return r.test != "" && r.verdict != skipped })
+		if !ran && results[0].verdict != failed { // all its tests belong to other tiers
+			return nil
+		}
+		return []entry{newEntry(nameIn("race", results[0].pkg), results)}
+	}
+	return j
 }
 
 // lane is a queue of packages in test-system.
@@ -97,12 +128,12 @@ func (r *runner) testSystem(ctx context.Context) error {
 		return errors.Join(err, r.nothingSelected())
 	}
 	var errs []error
-	together := map[string][]string{}
+	together := map[string][]marked{}
 	for _, m := range tests {
 		if m.Alone {
-			errs = append(errs, r.passInRoot(ctx, tier.SystemTesting, m.name(), m.pkg, "-test.timeout=15m", "-test.run="+exactly(m.test)))
+			errs = append(errs, r.passInRoot(ctx, batch{tier: tier.SystemTesting, tests: []marked{m}, recorded: true}))
 		} else {
-			together[m.pkg] = append(together[m.pkg], m.test)
+			together[m.pkg] = append(together[m.pkg], m)
 		}
 	}
 	var mu sync.Mutex // guards errs
@@ -119,7 +150,7 @@ func (r *runner) testSystem(ctx context.Context) error {
 			for range l.jobs {
 				workers.Go(func() {
 					for pkg := range queue {
-						err := r.passInRoot(ctx, tier.SystemTesting, pkg, pkg, "-test.timeout=30m", fmt.Sprint("-test.parallel=", l.parallel), "-test.run="+anyOf(together[pkg]))
+						err := r.passInRoot(ctx, batch{tier: tier.SystemTesting, tests: together[pkg], parallel: l.parallel, recorded: true})
 						mu.Lock()
 						errs = append(errs, err)
 						mu.Unlock()
@@ -132,24 +163,23 @@ func (r *runner) testSystem(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// passInRoot runs tests of a package in the Debian root.
-func (r *runner) passInRoot(ctx context.Context, in tier.Name, name, pkg string, flags ...string) error {
-	program, err := r.compile(ctx, build{pkg: pkg})
-	if err != nil {
-		return err
-	}
-	root := []string{r.peer("debian")}
-	if in == tier.Packaging {
-		root = append(root, "--online")
-	}
-	return r.pass(ctx, job{name: name, log: name, tier: in, command: testCommand(root, pkg, program, append(flags, r.keepArtifacts()...)...)})
-}
-
 func (r *runner) nothingSelected() error {
 	return fmt.Errorf("found no test for the pattern %q, expected one that matches \"package Test/subtest\"", r.only)
 }
 
 // testPackages installs the files of a release in fresh systems.
 func (r *runner) testPackages(ctx context.Context) error {
-	return r.passInRoot(ctx, tier.Packaging, "integration/packages", "integration/packages", "-test.timeout=30m")
+	sources, err := readSources(r.top)
+	if err != nil {
+		return err
+	}
+	tests, err := r.listPackages(ctx, sources, []string{"integration/packages"})
+	if err != nil {
+		return err
+	}
+	tests = r.selected(inTier(tests, tier.Packaging))
+	if len(tests) == 0 {
+		return r.nothingSelected()
+	}
+	return r.passInRoot(ctx, batch{tier: tier.Packaging, tests: tests, recorded: true})
 }

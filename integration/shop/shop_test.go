@@ -164,8 +164,8 @@ func playFixed(t *testing.T, name string, e engine, s size) *judge.Record {
 	return record
 }
 
-// judge fails the test unless the violations of a night are those in failing-nights.txt. It reports the number of
-// checks and of violations as attributes, so that the runner can judge a series of nights.
+// judge fails the test if a night has violations. If they are those in failing-nights.txt, it is a known failure.
+// It reports the number of checks and of violations as attributes, so that the runner can judge a series of nights.
 func (n *night) judge(t *testing.T, name string, record *judge.Record) {
 	t.Helper()
 	n.saveArtifacts(t, record)
@@ -185,8 +185,12 @@ func (n *night) judge(t *testing.T, name string, record *judge.Record) {
 	if name == "random" && len(certain) == 0 {
 		return // most seeds do not show a listed failure
 	}
-	for _, problem := range compare(certain, listed) {
+	problems := compare(certain, listed)
+	for _, problem := range problems {
 		t.Error(problem)
+	}
+	if len(problems) == 0 && len(listed) > 0 {
+		testkit.EndAsKnownFailure(t, fmt.Sprintf("it violates %s, as failing-nights.txt says", certain[0].Rule))
 	}
 }
 

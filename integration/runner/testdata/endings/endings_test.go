@@ -64,3 +64,35 @@ func TestTwoWritersAfterTheStall(t *testing.T) {
 }
 
 func TestParent(t *testing.T) { t.Run("child", TestInAnotherTier) }
+
+func TestKnownFailure(t *testing.T) {
+	t.Run("night", func(t *testing.T) { testkit.EndAsKnownFailure(t, "it is up while orders fail") })
+}
+
+func TestKnownAndNewFailure(t *testing.T) {
+	testkit.EndAsKnownFailure(t, "it is up while orders fail")
+	t.Error("lost a row")
+}
+
+func TestWaitsForItsTurn(t *testing.T) { t.Parallel() }
+
+// TestHangs prints all the time, which must not hide that it never ends.
+func TestHangs(t *testing.T) {
+	t.Run("child", func(t *testing.T) {
+		for range time.Tick(100 * time.Millisecond) {
+			t.Log("still waiting")
+		}
+	})
+}
+
+func TestHangsAfterItsSubtest(t *testing.T) {
+	t.Run("child", TestWaitsForItsTurn)
+	time.Sleep(time.Hour)
+}
+
+func TestComesLast(t *testing.T) {}
+
+func FuzzSlowly(f *testing.F) {
+	f.Add(1)
+	f.Fuzz(func(*testing.T, int) { time.Sleep(100 * time.Millisecond) })
+}
