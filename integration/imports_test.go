@@ -21,8 +21,8 @@ const module = "github.com/scloudstack/pharos"
 
 // mayImport says which of our packages each may import (ARCHITECTURE.md, "Imports
 // point one way"). A package that is not listed fails the test, so that a new
-// package is placed on purpose. All packages may import policy/words, safeguard/supervise
-// and safeguard/atomicfile, except that policy has no goroutines and no files.
+// package is placed on purpose. All packages may import policy/words, safeguard/supervise,
+// safeguard/atomicfile and safeguard/safepath, except that policy has no goroutines and no files.
 var mayImport = map[string][]string{
 	"policy":                {},
 	"policy/decide":         {"policy"},
@@ -63,6 +63,7 @@ var mayImport = map[string][]string{
 	"safeguard/supervise":   {},
 	"safeguard/bounded":     {},
 	"safeguard/atomicfile":  {"safeguard/bounded"},
+	"safeguard/safepath":    {},
 	"internal/clockguard":   {"policy"},
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard", "zones/serial"},
 	"internal/disk":         {"policy", "cluster", "safeguard/bounded"},
@@ -223,7 +224,7 @@ func against(p imports) []string {
 	}
 	may = append(slices.Clone(may), "policy/words")
 	if !strings.HasPrefix(pkg, "policy") {
-		may = append(may, "safeguard/supervise", "safeguard/atomicfile")
+		may = append(may, "safeguard/supervise", "safeguard/atomicfile", "safeguard/safepath")
 	}
 	var found []string
 	for _, imp := range p.Imports {
