@@ -223,7 +223,7 @@ func (w *world) allHold() bool {
 
 // TestJointSchedules runs the real Runner and the real promotion.Manager on each node. PHAROS_SEED=N begins with that night.
 func TestJointSchedules(t *testing.T) {
-	tier.Soak(t, 10*time.Minute, tier.AlsoTest, tier.Seeded)
+	tier.Soak(t, 20*time.Minute, tier.AlsoTest, tier.Seeded)
 	first := tier.Seed(t)
 	count := tier.Size(60, 10000)
 	if testing.Short() {

@@ -52,7 +52,7 @@ var (
 // The schedule, the backups, the retention, the merges, the locks and the client of S3 are real. The leases are left out:
 // their 7 million renewals would take hours.
 func TestAgeing(t *testing.T) {
-	tier.Soak(t, 25*time.Minute, tier.Seeded)
+	tier.Soak(t, 48*time.Minute, tier.Seeded)
 	seed, today := tier.Seed(t), time.Now().Truncate(oneDay).Add(oneDay)
 	shortenKeyDerivation(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the heap is small, and each piece of a log has a compressor

@@ -25,7 +25,8 @@ jobs:
       - run: |
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 # drills use user namespaces
           sudo git config --system safe.directory "$PWD"
-          sudo env "PATH=$PATH" .ci/run
+          sudo env "PATH=$PATH" "GOCACHE=$(go env GOCACHE)" "GOMODCACHE=$(go env GOMODCACHE)" .ci/run
+          sudo chown -R "$USER" "$(go env GOCACHE)" "$(go env GOMODCACHE)" # setup-go saves them
       - if: always()
         uses: actions/upload-artifact@v4
         with:
@@ -57,9 +58,13 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+      - if: matrix.target == 'test-all'
+        name: make test as an ordinary user
+        run: make test
       - if: matrix.target == 'soak'
         uses: mamba-org/setup-micromamba@v2 # for SeaweedFS and the newest PostgreSQL
-      - run: |
+      - if: ${{ !cancelled() }}
+        run: |
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
           sudo git config --system safe.directory "$PWD"
           sudo env "PATH=$PATH" .ci/run ${{ matrix.target }} ${{ matrix.options }}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ func (r *runner) limits(b batch) func(test string) time.Duration {
 	return func(test string) time.Duration {
 		for _, m := range b.tests {
 			if strings.HasPrefix(test+"/", m.test+"/") {
-				return r.history.limit(nameIn(string(b.tier), m.name()), max(declared, m.Duration))
+				return r.history.limit(b.nameInHistory(m), max(declared, m.Duration))
 			}
 		}
 		return timeLimit(declared)
@@ -88,11 +89,20 @@ func (b batch) flags() []string {
 	return flags
 }
 
+// nameInHistory returns the name under which a test of the batch is recorded.
+func (b batch) nameInHistory(m marked) string {
+	name := nameIn(string(b.tier), m.name())
+	if release := os.Getenv("DEBIAN"); release != "" { // its peers have other versions
+		name += " DEBIAN=" + release
+	}
+	return name
+}
+
 // entries returns a line of the history for each test that has a result.
 func (b batch) entries(results []*result) (entries []entry) {
 	for _, m := range b.tests {
 		if own := m.results(results); own != nil {
-			entries = append(entries, newEntry(nameIn(string(b.tier), m.name()), own))
+			entries = append(entries, newEntry(b.nameInHistory(m), own))
 		}
 	}
 	return entries

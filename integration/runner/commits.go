@@ -2,8 +2,11 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -19,16 +22,23 @@ func git(ctx context.Context, top string, args ...string) (string, error) {
 }
 
 // currentCommit returns the short name of the last commit that changed more than the history.
-// It has a plus if other files differ from it.
+// If the code differs from it, a plus and a hash of the differences follow.
 func currentCommit(ctx context.Context, top string) string {
 	name, err := git(ctx, top, "log", "-1", "--abbrev=8", "--format=%h", "--", notHistory)
 	if err != nil {
 		return "unknown"
 	}
-	if changes, _ := git(ctx, top, "status", "--porcelain", "--", notHistory); changes != "" {
-		return name + "+"
+	changes, _ := git(ctx, top, "diff", "--no-ext-diff", "HEAD", "--", notHistory)
+	// The compiler also takes files that git does not track. Others, such as the finding of a fuzzer, are no code.
+	untracked, _ := git(ctx, top, "ls-files", "--others", "--exclude-standard", "*.go")
+	for file := range strings.Lines(untracked) {
+		text, _ := os.ReadFile(filepath.Join(top, strings.TrimSpace(file)))
+		changes += file + string(text)
 	}
-	return name
+	if changes == "" {
+		return name
+	}
+	return fmt.Sprintf("%s+%.3x", name, sha256.Sum256([]byte(changes)))
 }
 
 // period selects the results that still count.
@@ -58,7 +68,7 @@ func sinceCommit(ctx context.Context, top, commit string) (period, error) {
 	}
 	commits := append(strings.Fields(later), first)
 	return period{"since " + commit, func(e entry) bool {
-		short := strings.TrimSuffix(e.commit, "+")
+		short, _, _ := strings.Cut(e.commit, "+")
 		return short != "" && slices.ContainsFunc(commits, func(name string) bool { return strings.HasPrefix(name, short) })
 	}}, nil
 }

@@ -53,7 +53,9 @@ func newEntry(name string, results []*result) entry {
 
 // nameIn returns the name in the history of a test or package that another target than soak has run.
 // Its short form must not count as a result of the scenario.
-func nameIn(target, name string) string { return name + " in make " + target }
+func nameIn(target, name string) string { return name + inMake + target }
+
+const inMake = " in make "
 
 func (e entry) String() string {
 	line := fmt.Sprintf("%s\t%s\t%s\t%d\t%.0f\t%.1f\t%s\t%s\t%s", e.date.UTC().Format(time.RFC3339), e.commit, e.scenario, e.seed, e.took.Seconds(), e.load, e.verdict, e.violations, e.rules)
@@ -179,7 +181,7 @@ func (h history) problems(scenario string, p period) (lines []string) {
 func (h history) nights(p period) (judged, truthful int, unused []string) {
 	applied := map[string]bool{}
 	for _, e := range h {
-		if e.violations == "" || !p.has(e) || strings.Contains(e.scenario, nameIn("", "")) {
+		if e.violations == "" || !p.has(e) || strings.Contains(e.scenario, inMake) {
 			continue
 		}
 		if judged++; e.violations == "0" {

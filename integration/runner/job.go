@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 const module = "github.com/scloudstack/pharos/"
@@ -128,10 +129,15 @@ func (r *runner) start(ctx context.Context, j job, ended func([]*result)) ([]*re
 	if err != nil {
 		return nil, err
 	}
+	// The last resort, if it is not the program with the tests that hangs, or if that ignores the signal.
+	kill := time.AfterFunc(supervise.Forever, func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })
+	defer kill.Stop()
 	c := collector{ended: ended, limit: j.limit, quit: func(pkg string) {
 		folder := ""
 		if j.manyPackages {
 			folder = filepath.Join(r.top, pkg)
+		} else { // go test has its own limit for each package
+			kill.Reset(2 * time.Minute)
 		}
 		quitTests(cmd.Process.Pid, folder)
 	}}

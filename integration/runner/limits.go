@@ -53,11 +53,10 @@ func quitTests(session int, folder string) {
 		pid, _ := strconv.Atoi(filepath.Base(process))
 		its, _ := unix.Getsid(pid)
 		program, _ := os.Readlink(process + "/exe")
+		program = strings.TrimSuffix(program, " (deleted)") // another command has linked it again
 		cwd, _ := os.Readlink(process + "/cwd")
 		if its == session && strings.HasSuffix(program, ".test") && (folder == "" || cwd == folder) {
-			p, _ := os.FindProcess(pid)   // always succeeds on Linux, and is safe against the reuse of the ID
-			_ = p.Signal(syscall.SIGQUIT) // it may have ended meanwhile
-			time.AfterFunc(time.Minute, func() { _ = p.Kill() })
+			_ = syscall.Kill(pid, syscall.SIGQUIT) // it may have ended meanwhile
 		}
 	}
 }

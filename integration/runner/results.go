@@ -24,7 +24,7 @@ const (
 	skipped      verdict = "skip"
 	inconclusive verdict = "inconclusive"  // a time limit was missed during a stall of the machine
 	knownFailure verdict = "known failure" // a night has the faults that failing-nights.txt lists, and no other
-	stopped      verdict = "stopped"       // its program was ended, because another test hung
+	stopped      verdict = "stopped"       // its program was ended, because another test hung or crashed
 )
 
 // succeeded reports whether a verdict leaves the exit code at 0.
@@ -142,15 +142,15 @@ func (c *collector) quitHung(now time.Time) {
 	}
 }
 
-// end gives a verdict to the tests of a package that have none. They have failed, because their
-// program has crashed, unless it was ended because of another test.
+// end gives a verdict to the tests of a package that have none. Any running test may have crashed
+// the program, so those have failed, unless it was ended because of a hung test.
 func (c *collector) end(pkg string) {
 	results := c.open[pkg]
 	hung := slices.IndexFunc(results, func(r *result) bool { return r.hung })
 	for _, r := range results {
 		switch {
 		case r.verdict != "" && !r.hung:
-		case hung >= 0 && results[hung].test != "" && !results[hung].within(r.test):
+		case r.paused, hung >= 0 && results[hung].test != "" && !results[hung].within(r.test):
 			r.verdict = stopped
 		default:
 			r.verdict = failed

@@ -86,6 +86,7 @@ func TestHungTestCostsOnlyItsOwnLimit(t *testing.T) {
 		{[]string{"Passes", "WaitsForItsTurn", "Hangs", "ComesLast"}, []string{"Passes: pass", "Hangs: fail", "WaitsForItsTurn: pass", "ComesLast: pass"}},
 		{[]string{"HangsAfterItsSubtest", "ComesLast"}, []string{"HangsAfterItsSubtest: fail", "ComesLast: pass"}},
 		{[]string{"Crashes", "KnownFailure"}, []string{"Crashes: fail", "KnownFailure: known failure"}},
+		{[]string{"WaitsForItsTurn", "Panics"}, []string{"Panics: fail", "WaitsForItsTurn: pass"}},
 	} {
 		b := batch{tier: tier.Testing, recorded: true}
 		for _, name := range c.tests {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,11 +16,11 @@ import (
 
 // soak runs scenarios side by side, and adds each result to the history. It goes on after failures.
 func (r *runner) soak(ctx context.Context) error {
-	scenarios, err := r.scenarios(ctx)
+	p, err := r.period(ctx)
 	if err != nil {
 		return err
 	}
-	p, err := r.period(ctx)
+	scenarios, err := r.scenarios(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,7 +59,7 @@ func (r *runner) queue(scenarios []scenario, p period) (q *queue, unfixed error)
 		case t.former.verdict == knownFailure:
 			fmt.Printf("%s: %s\n", knownFailure, t.name)
 		default:
-			unfixed = errors.Join(unfixed, fmt.Errorf("%s, seed %d: has failed on this commit, and runs again on the next one", t.name, t.seed))
+			unfixed = errors.Join(unfixed, fmt.Errorf("%s, seed %d: has failed on this code, and runs again after a change", t.name, t.seed))
 		}
 		return hasResult
 	})
@@ -91,7 +92,7 @@ func (r *runner) playAll(ctx context.Context, q *queue, play func(context.Contex
 		running.Go(func() {
 			defer cores.Release(share)
 			v, err := play(ctx, t)
-			if v == inconclusive && err == nil {
+			if v == inconclusive && err == nil && r.admit(ctx, t, end, cores, 0) == nil { // it keeps its share
 				v, err = play(ctx, t)
 			}
 			mu.Lock()
@@ -105,18 +106,29 @@ func (r *runner) playAll(ctx context.Context, q *queue, play func(context.Contex
 	if ctx.Err() != nil {
 		return errors.Join(errs...)
 	}
-	for _, t := range q.omitted {
+	if started == 0 {
+		errs = append(errs, fmt.Errorf("found no scenario that fits into %s at a load of at most %d", r.limit, highestLoad))
+	}
+	return errors.Join(append(errs, r.reportOmitted(q.omitted))...)
+}
+
+// reportOmitted prints the turns of a series for which no time was left. The error names the failures among them.
+func (r *runner) reportOmitted(turns []turn) (unrepeated error) {
+	later := 0
+	for _, t := range turns {
 		if t.repeats() && t.former.verdict != knownFailure {
-			errs = append(errs, fmt.Errorf("%s, seed %d: found no time to repeat its failure", t.name, t.seed))
+			unrepeated = errors.Join(unrepeated, fmt.Errorf("%s, seed %d: found no time to repeat its failure", t.name, t.seed))
+		}
+		if t.usual < r.limit {
+			later++
+		} else if r.since != "" {
+			fmt.Printf("%s needs MINUTES=%.0f or more.\n", t.name, math.Floor(t.usual.Minutes())+1)
 		}
 	}
-	if started == 0 {
-		errs = append(errs, fmt.Errorf("found no scenario that fits into %s", r.limit))
+	if later > 0 && r.since != "" {
+		fmt.Printf("Scenarios that are left for the next call of this command: %d.\n", later)
 	}
-	if len(q.omitted) > 0 && r.since != "" {
-		fmt.Printf("Runs that did not fit into %s: %d. The same command continues with them.\n", r.limit, len(q.omitted))
-	}
-	return errors.Join(errs...)
+	return unrepeated
 }
 
 // admit waits until a turn has its share of the cores, and the load is low. It returns an error
@@ -158,22 +170,31 @@ func (r *runner) play(ctx context.Context, t turn) (verdict, error) {
 }
 
 // soakStatus lists the scenarios that failed, never ran or have only an old result, and the rules of
-// the shop's judge that never applied. It returns an error if there are any.
+// the shop's judge that never applied. It returns an error if there are any. Known failures count
+// only for a commit, as before a release: each night, they would hide the new ones.
 func (r *runner) soakStatus(ctx context.Context) error {
-	scenarios, err := r.scenarios(ctx)
-	if err != nil {
-		return err
-	}
 	p, err := r.period(ctx)
 	if err != nil {
 		return err
 	}
+	scenarios, err := r.scenarios(ctx)
+	if err != nil {
+		return err
+	}
 	var lines []string
-	current := 0
+	var current, uncommitted, known int
 	for _, s := range scenarios {
 		problems := r.history.problems(s.name, p)
-		if lines = append(lines, problems...); problems == nil {
+		lines = append(lines, problems...)
+		last := r.history.last(s.name)
+		switch {
+		case problems == nil && strings.Contains(last.commit, "+"):
 			current++
+			uncommitted++
+		case problems == nil:
+			current++
+		case len(problems) == 1 && last.verdict == knownFailure:
+			known++
 		}
 	}
 	judged, truthful, unused := r.history.nights(p)
@@ -185,9 +206,11 @@ func (r *runner) soakStatus(ctx context.Context) error {
 		fmt.Println(line)
 	}
 	fmt.Printf("scenarios that have passed %s, without an open failure: %d of %d\n", p.text, current, len(scenarios))
+	fmt.Printf("of them, last with uncommitted changes: %d\n", uncommitted)
+	fmt.Printf("known failures: %d\n", known)
 	fmt.Printf("nights without a false statement: %d of %d\n", truthful, judged)
-	if len(lines) > 0 {
-		return errors.New("make soak runs the listed scenarios")
+	if len(lines) > known || known > 0 && r.since != "" {
+		return errors.New("fix the listed failures, and run make soak")
 	}
 	return nil
 }

@@ -43,6 +43,19 @@ func TestResultsSinceACommit(t *testing.T) {
 	if found := currentCommit(t.Context(), top); found != frozen {
 		t.Errorf("found results for %s, expected %s, which has the code", found, frozen)
 	}
+	testkit.WriteFiles(t, top, map[string]string{"testdata/fuzz/FuzzIt/found": "input"})
+	if found := currentCommit(t.Context(), top); found != frozen {
+		t.Errorf("found results for %s after the finding of a fuzzer, expected %s", found, frozen)
+	}
+	names := map[string]bool{frozen: true}
+	for _, change := range []map[string]string{{"code": "first fix"}, {"code": "second fix"}, {"new.go": "third fix"}} {
+		testkit.WriteFiles(t, top, change)
+		found := currentCommit(t.Context(), top)
+		if names[found] || !strings.HasPrefix(found, frozen+"+") {
+			t.Errorf("found results for %s after %v, expected a new name with a plus", found, change)
+		}
+		names[found] = true
+	}
 	if _, err := sinceCommit(t.Context(), top, beside); err == nil {
 		t.Error("found no error for a commit of another branch")
 	}
@@ -54,7 +67,7 @@ func TestResultsSinceACommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, want := range map[string]bool{before: false, before + "+": false, beside: false, frozen: true, frozen + "+": true, later: true, "unknown": false} {
+		for name, want := range map[string]bool{before: false, before + "+": false, beside: false, frozen: true, frozen + "+1a2b3c": true, later: true, "unknown": false} {
 			if found := p.has(entry{commit: name}); found != want {
 				t.Errorf("since %s: found that %s counts: %t, expected %t", since, name, found, want)
 			}
@@ -127,7 +140,7 @@ func TestInterruptedSeriesContinues(t *testing.T) {
 			if diff := cmp.Diff(step.want, started); diff != "" {
 				t.Errorf("step %d: %s", i, diff)
 			}
-			if started == nil && !strings.HasPrefix(fmt.Sprint(err), "fail, seed 1: has failed on this commit") {
+			if started == nil && !strings.HasPrefix(fmt.Sprint(err), "fail, seed 1: has failed on this code") {
 				t.Errorf("step %d: found %v, expected the failure that was not repeated", i, err)
 			}
 		}

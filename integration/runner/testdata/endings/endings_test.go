@@ -90,6 +90,8 @@ func TestHangsAfterItsSubtest(t *testing.T) {
 	time.Sleep(time.Hour)
 }
 
+func TestPanics(t *testing.T) { panic("a bug") }
+
 func TestComesLast(t *testing.T) {}
 
 func FuzzSlowly(f *testing.F) {
