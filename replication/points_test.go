@@ -169,7 +169,7 @@ func TestPointsOnSchedule(t *testing.T) {
 	b := &bench{cluster: &fakeCluster{}, cfg: Config{Active: true, Folder: t.TempDir(), Datasets: []Dataset{d}}}
 	node, stop := b.node(t, "a")
 	defer stop()
-	await(t, node, func(s Status) bool { return s.Condition == InSync })
+	await(t, node, func(s Status) bool { return s.Condition == InSync && !s.Next.IsZero() }) // the next run is planned a moment later
 	if s := only(t, node); time.Since(s.CompleteTo) > time.Minute || s.Next.Sub(s.Started) != time.Hour {
 		t.Errorf("%+v", s)
 	}
