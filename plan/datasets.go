@@ -219,7 +219,7 @@ func (r *datasets) checkSynced(ctx context.Context) Condition {
 }
 
 // synced is met if a copy that started after the fence found no changes. Many applications store a file even if its row is
-// rejected. So two copies are enough if a database was fenced, and later files follow the service.
+// rejected, and without a database nothing may stop them. So two copies are enough if later files follow the service.
 func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition {
 	const change = "copy the changes"
 	number, ordered := r.ordered[d.Name]
@@ -228,11 +228,11 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 		return Condition{Text: d.Name + ": " + text, Change: change}
 	}
 	c, changed := r.completed(ctx, d, number)
-	if changed > 0 && (r.rounds[d.Name] < 2 || d.Service == "" || len(r.plan.Databases) == 0) {
+	if changed > 0 && (r.rounds[d.Name] < 2 || d.Service == "") {
 		return Condition{Text: fmt.Sprintf("%s had %s", d.Name, words.Count(int(changed), "changed object")), Change: change}
 	}
 	at := r.copyAt(d, r.run.To)
-	c.remarks = append(at.AwaitedFiles(timeOfDay), at.ArrivedText()...)
+	c.remarks = append(at.AwaitedFiles(timeOfDay), at.LateFiles()...)
 	if changed > 0 {
 		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move")
 	}
@@ -342,7 +342,7 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 			if text, inSync := copyText(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
 				behind = append(behind, fmt.Sprintf("%s at %s: %s", d.Name, site, text))
 			}
-			late = append(late, at.ArrivedText()...)
+			late = append(late, at.LateFiles()...)
 			if at.Kept != nil && at.Kept.Count > 0 {
 				n := at.Kept.Count
 				late = append(late, fmt.Sprintf("%s of %s at %s %s written after the last copy, so %s lacks %s: see pharos replication status %s",

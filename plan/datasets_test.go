@@ -104,13 +104,20 @@ func TestFolderThatTheApplicationCannotUse(t *testing.T) {
 // TestFilesInSpiteOfTheFence ends a switchover only if the last files will follow the service.
 func TestFilesInSpiteOfTheFence(t *testing.T) {
 	for service, want := range map[string]State{"shop": Done, "": RolledBack} {
-		var run Run
-		prepare := func(w *world) { w.files.busy, w.plan.Datasets[0].Service = true, service }
-		simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
-			run = w.execute(ctx, Request{Kind: Switchover})
-		})
-		if run.State != want {
-			t.Errorf("with the service %q: found %s at %s, expected %s", service, run.State, run.Step, want)
+		for _, hasDatabase := range []bool{true, false} {
+			var run Run
+			prepare := func(w *world) {
+				w.files.busy, w.plan.Datasets[0].Service = true, service
+				if !hasDatabase {
+					w.plan.Databases = nil
+				}
+			}
+			simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+				run = w.execute(ctx, Request{Kind: Switchover})
+			})
+			if run.State != want {
+				t.Errorf("with the service %q and a database (%t): found %s at %s, expected %s", service, hasDatabase, run.State, run.Step, want)
+			}
 		}
 	}
 }

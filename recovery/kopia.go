@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -198,6 +199,8 @@ type note struct {
 	Verified bool     `json:"verified"`          // all data was read back from the target
 	Changed  []string `json:"changed,omitempty"` // some of the files that changed while they were read
 	Single   bool     `json:"single,omitempty"`  // the source is one file or block device
+	// Overlap is the reason why a folder that a copy writes was not read between two complete runs; empty if it was.
+	Overlap string `json:"overlap,omitempty"`
 	// Dependencies are the first files outside of the source that its images need.
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
@@ -234,8 +237,16 @@ type LogNote struct {
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
 
-// Consistent reports whether no file changed while it was read.
-func (p Point) Consistent() bool { return len(p.Changed) == 0 }
+// Consistent reports whether no file changed while it was read, and no copy was half done.
+func (p Point) Consistent() bool { return len(p.Changed) == 0 && p.Overlap == "" }
+
+// Inconsistency returns the reason why a recovery point is not Consistent. when says when its files changed, such as "meanwhile".
+func (p Point) Inconsistency(when string) string {
+	if p.Overlap != "" {
+		return p.Overlap
+	}
+	return strings.Join(p.Changed, ", ") + " changed " + when
+}
 
 // Points returns all recovery points, the latest first.
 func (r *Repository) Points(ctx context.Context) ([]Point, error) {
@@ -313,6 +324,10 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		if err != nil {
 			return err
 		}
+		overlap := ""
+		if from.Overlap != nil {
+			overlap = from.Overlap(ctx)
+		}
 		m := &snapshot.Manifest{Source: source, StartTime: start, EndTime: max(start, r.date()), RootEntry: new(newEntry(top).DirEntry)}
 		if !from.Time.IsZero() {
 			m.StartTime = min(start, fs.UTCTimestampFromTime(from.Time))
@@ -327,6 +342,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Inexact = from.Method, from.Version, from.Inexact
+		p.Overlap = overlap
 		p.Owners, p.Holes = files.needs.result()
 		if files.machine != nil {
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()

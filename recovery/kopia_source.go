@@ -190,8 +190,11 @@ func (r *reading) failed(path string, err error) error {
 }
 
 // entry stores an entry of a folder. The result has no path if the entry is left out: sockets, the temporary files of a
-// restore, and entries that have vanished since the folder was listed.
+// restore, excluded entries, and those that have vanished since the folder was listed.
 func (r *reading) entry(ctx context.Context, folder handle, at string, before file) (file, error) {
+	if r.excludes(folder, at) {
+		return file{}, nil
+	}
 	h, err := folder.folder(path.Base(at)) // only this way lets the automounter mount it
 	if err == unix.ENOTDIR {
 		h, err = folder.open(path.Base(at), unix.O_PATH)
@@ -224,6 +227,18 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 		return file{}, nil
 	}
 	return f, err
+}
+
+// excludes reports whether an entry of a folder is left out. It does not open it, which could mount it.
+func (r *reading) excludes(folder handle, at string) bool {
+	if len(r.from.Exclude) == 0 {
+		return false
+	}
+	var s unix.Stat_t
+	if unix.Fstatat(folder.fd(), path.Base(at), &s, unix.AT_SYMLINK_NOFOLLOW) == nil && s.Mode&unix.S_IFMT == unix.S_IFDIR {
+		at += "/"
+	}
+	return r.from.Exclude.Match(at)
 }
 
 // file stores the content of anything but a folder.

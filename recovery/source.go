@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // ErrEmpty is the error of a source without files, such as a file system that is not mounted.
@@ -29,6 +31,10 @@ type Source struct {
 	// MaxChange is the share of the latest good recovery point that may change or vanish. With more, the new recovery
 	// point is suspect. nil accepts any change.
 	MaxChange *float64
+	// Exclude has the entries of a directory that are left out.
+	Exclude exclude.Patterns
+	// Overlap returns Point.Overlap when all files are read. It may be nil.
+	Overlap func(context.Context) string
 	// Log returns the values for Point, after Finish. It may be nil.
 	Log func() (endPosition string, _ LogNote)
 	// Finish is called when the data is stored: after an error, there is no recovery point. It may be nil.

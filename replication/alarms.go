@@ -146,6 +146,9 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 		a.Separator, a.Detail = " ", "from "+s.LostLog().UTC().Format(time.DateTime)+" on until a new base backup is complete"
 	case s.Missed(now):
 		a.Code, a.Title, a.Separator, a.Since = policy.AlarmCopyLate, name+" is late", " ", s.CompleteTo.Add(s.Goal)
+	case !s.firstDue().IsZero() && now.After(s.firstDue()):
+		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" is late", s.firstDue()
+		a.Detail = fmt.Sprintf("no run since %s UTC is complete, and the goal is %s", utcSecond(s.Begun), words.Exact(s.Goal))
 	case !overdue.IsZero() && now.After(overdue):
 		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" has missed two runs", overdue
 		a.Detail = "no run that began after " + utcSecond(lastRun) + " UTC is complete"
@@ -167,10 +170,21 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 	return a
 }
 
+// leastGrace is the time for a change of the owner, or a repeated request.
+const leastGrace = time.Minute
+
+// firstDue returns the time from which a dataset has missed its RPO although no run was complete yet.
+// It is zero if one was, or if none is expected. It does not depend on the owner, which may hang or be dead.
+func (s Status) firstDue() time.Time {
+	if s.Goal == 0 || !s.CompleteTo.IsZero() || s.Begun.IsZero() || s.Condition == Paused {
+		return time.Time{}
+	}
+	return s.Begun.Add(max(s.Goal, leastGrace))
+}
+
 // overdue returns the time from which a dataset without an RPO has missed the two runs after lastRun.
 // That time is zero if no runs are expected. It does not depend on the owner, which may hang or be dead.
 func (d Dataset) overdue(s Status) (lastRun, at time.Time) {
-	const leastGrace = time.Minute // for a change of the owner, or a repeated request
 	lastRun = s.CompleteTo
 	// The first run may hang, or a base backup while the log is complete.
 	if lastRun.IsZero() || s.Condition == Copying && s.Started.Before(lastRun) {

@@ -13,6 +13,7 @@ func TestMissedRuns(t *testing.T) {
 	now := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
 	ago := func(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 	hourly := Dataset{Incremental: Every(time.Hour)}
+	withRPO := Dataset{Incremental: Every(time.Minute), RPO: 10 * time.Minute}
 	for name, c := range map[string]struct {
 		dataset Dataset
 		state   State
@@ -29,6 +30,11 @@ func TestMissedRuns(t *testing.T) {
 		"failing":                {hourly, State{Condition: Failing, CompleteTo: ago(122)}, policy.AlarmCopyFailing},
 		"paused":                 {hourly, State{Condition: Paused, CompleteTo: ago(122)}, ""},
 		"not started":            {hourly, State{Condition: Waiting}, ""},
+		"a first run in time":    {withRPO, State{Condition: Copying, Begun: ago(9), Started: ago(9)}, ""},
+		"it hangs, with an RPO":  {withRPO, State{Condition: Copying, Begun: ago(11), Started: ago(11)}, policy.AlarmCopyLate},
+		"it begins again":        {withRPO, State{Condition: Copying, Begun: ago(11), Started: ago(1)}, policy.AlarmCopyLate},
+		"it never begins":        {withRPO, State{Condition: Waiting, Begun: ago(11)}, policy.AlarmCopyLate},
+		"it is paused":           {withRPO, State{Condition: Paused, Begun: ago(11)}, ""},
 		"only full runs":         {Dataset{Full: Every(time.Hour)}, State{Condition: InSync, CompleteTo: ago(122)}, policy.AlarmCopyLate},
 		"the RPO decides":        {Dataset{Incremental: Every(time.Hour), RPO: 24 * time.Hour}, State{Condition: InSync, CompleteTo: ago(122)}, ""},
 	} {

@@ -21,7 +21,7 @@ func (d Dataset) AsOf(t time.Time) Dataset {
 
 // read opens a store of the dataset for a restore.
 func (d Dataset) read(ctx context.Context, l Location) (objects.Place, error) {
-	at, err := l.Open()
+	at, err := d.Open(l)
 	if err != nil || d.asOf.IsZero() {
 		return at, err
 	}

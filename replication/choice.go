@@ -278,6 +278,9 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 	if change := s.points[i].Suspect; change != nil {
 		c.Warning = "the recovery point is suspect: " + ChangeText(change)
 	}
+	if overlap := s.points[i].Overlap; overlap != "" {
+		c.Warning = joinReasons(c.Warning, "the recovery point is inconsistent: "+overlap)
+	}
 	return c, nil
 }
 

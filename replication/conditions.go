@@ -23,7 +23,7 @@ type conditional struct {
 func (c conditional) Unwrap() store.Store { return c.Store }
 
 func (c conditional) Put(ctx context.Context, w store.Write) (store.Object, error) {
-	if !c.features.ConditionalWrites {
+	if !c.features.ConditionalWrites && isAboutETag(w.If) {
 		if strings.HasPrefix(w.Key, store.Folder) {
 			c.lease.Lock()
 			defer c.lease.Unlock()
@@ -35,6 +35,9 @@ func (c conditional) Put(ctx context.Context, w store.Write) (store.Object, erro
 	}
 	return c.Store.Put(ctx, w)
 }
+
+// isAboutETag reports whether a condition can be tested by reading the object.
+func isAboutETag(condition string) bool { return condition != store.Aside && condition != store.Unheld }
 
 // test returns ErrChanged unless the condition of a write is met.
 func (c conditional) test(ctx context.Context, key, condition string) error {
@@ -52,7 +55,7 @@ func (c conditional) test(ctx context.Context, key, condition string) error {
 }
 
 func (c conditional) FinishUpload(ctx context.Context, u store.Upload, parts []store.Part, condition string) (store.Object, error) {
-	if !c.features.ConditionalUploads {
+	if !c.features.ConditionalUploads && isAboutETag(condition) {
 		if err := c.test(ctx, u.Key, condition); err != nil {
 			return store.Object{}, err
 		}

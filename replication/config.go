@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // Config are the settings of a Replicator.
@@ -38,16 +39,17 @@ type Dataset struct {
 	Name        string
 	Source      Location
 	Targets     []Location
-	Incremental Schedule      // nil: only full runs
-	Full        Schedule      // nil: only incremental runs
-	RPO         time.Duration // the goal; 0 if there is none
-	Deletes     bool          // propagate deletes
-	MaxChange   float64       // share of the target that a run may overwrite or delete; see also recovery.Source
-	Trash       time.Duration // how long overwritten and deleted objects are kept
-	Bandwidth   uint64        // bits per second; 0: no limit
-	RunOn       string        // the only node that copies; empty: any
-	Points      *Points       // nil: objects are copied
-	Service     string        // the store at the site that serves it is the source; empty: no service
+	Incremental Schedule         // nil: only full runs
+	Full        Schedule         // nil: only incremental runs
+	RPO         time.Duration    // the goal; 0 if there is none
+	Exclude     exclude.Patterns // of a copy, or of the recovery points of a path
+	Deletes     bool             // propagate deletes
+	MaxChange   float64          // share of the target that a run may overwrite or delete; see also recovery.Source
+	Trash       time.Duration    // how long overwritten and deleted objects are kept
+	Bandwidth   uint64           // bits per second; 0: no limit
+	RunOn       string           // the only node that copies; empty: any
+	Points      *Points          // nil: objects are copied
+	Service     string           // the store at the site that serves it is the source; empty: no service
 
 	trust *trust    // set by Config.Find and by the Replicator
 	asOf  time.Time // see AsOf
@@ -79,7 +81,7 @@ func (s Settings) Usable(node, site string) bool {
 	return s.local(node, site) || len(s.Servers) > 0
 }
 
-// Open opens the store.
+// Open opens the store. In a directory, only regular files are objects: see Dataset.Open.
 func (l Location) Open() (objects.Place, error) {
 	var s store.Store
 	var err error
@@ -95,6 +97,15 @@ func (l Location) Open() (objects.Place, error) {
 		return objects.Place{}, fmt.Errorf("store %s: %w", l.Name, err)
 	}
 	return objects.Place{Store: s, Prefix: l.Prefix}, nil
+}
+
+// Open opens the folder of the dataset in a store. For a copy, a directory is a store.Tree.
+func (d Dataset) Open(l Location) (objects.Place, error) {
+	at, err := l.Open()
+	if err == nil && d.traits().sourceIsStore {
+		at.Store = store.AsTree(at.Store, store.Tree{Top: []byte(l.Prefix), Exclude: d.Exclude})
+	}
+	return at, err
 }
 
 // Target returns the target in the store with this name, or the first target if the name is empty.

@@ -130,7 +130,7 @@ func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 
 // listSource adds the youngest copies at a new source to its ledger.
 func (d Dataset) listSource(ctx context.Context, source Location, now Direction) error {
-	at, err := source.Open()
+	at, err := d.Open(source)
 	if err != nil {
 		return err
 	}

@@ -40,12 +40,16 @@ func (s Status) AwaitedFiles(clock func(time.Time) string) (remarks []string) {
 	return remarks
 }
 
-// ArrivedText returns a remark about Findings.Arrived, or none.
-func (s Status) ArrivedText() []string {
-	if s.Arrived == nil {
-		return nil
+// LateFiles returns the remarks about Findings.Arrived and Findings.Missing, or none.
+func (s Status) LateFiles() (remarks []string) {
+	if s.Arrived != nil {
+		remarks = append(remarks, fmt.Sprintf("%s of %s arrived late from %s: %s", words.Count(s.Arrived.Count, "file"), s.Dataset, s.Target, s.Arrived.Text()))
 	}
-	return []string{fmt.Sprintf("%s of %s arrived late from %s: %s", words.Count(s.Arrived.Count, "file"), s.Dataset, s.Target, s.Arrived.Text())}
+	if s.Missing != nil {
+		verb := words.Plural(s.Missing.Count, "is", "are")
+		remarks = append(remarks, fmt.Sprintf("%s of %s from %s %s still missing at %s: %s", words.Count(s.Missing.Count, "file"), s.Dataset, s.Target, verb, s.Source, s.Missing.Text()))
+	}
+	return remarks
 }
 
 // FilesBehindRows describes the time span in which a failover to the target brings rows, but not their files.

@@ -79,7 +79,7 @@ func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
 		cfg: cfg, dataset: d, method: d.method(), target: target, log: log.With("dataset", d.Name, "target", target.Name),
 		limiter: transfer.NewLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
-		listing: make(chan struct{}, 1), state: State{Condition: Waiting},
+		listing: make(chan struct{}, 1), state: State{Condition: Waiting, Begun: time.Now()},
 	}
 }
 
@@ -120,7 +120,7 @@ type target struct {
 
 // open opens and tests a store that is written to.
 func (j *job) open(ctx context.Context, l Location) (target, error) {
-	at, err := l.Open()
+	at, err := j.dataset.Open(l)
 	if err != nil {
 		return target{}, err
 	}
@@ -239,9 +239,13 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		}
 		if state.Folders != "" && state.Folders != j.folders() {
 			state.begin(state.Direction)
+			state.Begun = time.Time{}
 		}
 		if len(r.State) == 0 || state.Stored == 0 && state.Folders == j.folders() { // the record may be lost with the recovery points
 			state.PointState = j.state.PointState
+		}
+		if state.CompleteTo.IsZero() {
+			state.Begun = cmp.Or(state.Begun, j.state.Begun)
 		}
 		state.Versions = j.state.Versions.newest(state.Versions)
 		j.state, j.inherited = state, orders.Run
@@ -376,7 +380,7 @@ func (j *job) readSource(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	at, err := from.Open()
+	at, err := j.dataset.Open(from)
 	if err != nil {
 		return err
 	}
@@ -497,6 +501,9 @@ func (j *job) setStart(s *State, r request, start time.Time) {
 		s.Previous = s.Condition
 	}
 	s.Condition, s.Next, s.Until, s.Started, s.Done = Copying, time.Time{}, time.Time{}, start, r.order
+	if s.CompleteTo.IsZero() {
+		s.Begun = cmp.Or(s.Begun, start)
+	}
 	if s.Full.IsZero() && j.dataset.Full != nil {
 		s.Full = start
 	}
@@ -519,9 +526,10 @@ func (j *job) setResult(s *State, r request, res result, start time.Time) {
 		return
 	}
 	if usual := !r.full || j.dataset.Incremental == nil; usual && !s.CompleteTo.IsZero() {
-		s.Took = time.Since(start).Truncate(time.Second)
+		s.Took = (time.Since(start) - res.waited).Truncate(time.Second)
 	}
 	s.CompleteTo, s.Reason, s.Copied = cmp.Or(res.completeTo, s.CompleteTo), res.warning, res.copied
+	s.Begun = time.Time{}
 	if !res.unverified && s.FullOrder < r.order {
 		s.Complete = r.order
 	}

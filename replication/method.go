@@ -79,12 +79,13 @@ type request struct {
 
 // result is the result of a run.
 type result struct {
-	err        error     // nil if the run was complete
-	warning    string    // about a complete run
-	completeTo time.Time // of a complete run; zero if runs do not determine State.CompleteTo
-	objects    int       // at the source
-	copied     int64     // see State.Copied
-	unverified bool      // a full run could not verify all data, or the recovery point is suspect
+	err        error         // nil if the run was complete
+	warning    string        // about a complete run
+	completeTo time.Time     // of a complete run; zero if runs do not determine State.CompleteTo
+	objects    int           // at the source
+	copied     int64         // see State.Copied
+	waited     time.Duration // for other jobs; it says nothing about the next run
+	unverified bool          // a full run could not verify all data, or the recovery point is suspect
 	// retryBlocked repeats a blocked run like a failed run. Otherwise the next run is on schedule.
 	retryBlocked bool
 	// update sets the fields of the state that depend on the kind. The condition is set already.

@@ -48,9 +48,21 @@ func (m objectMethod) run(ctx context.Context, j *job, r request, p *transfer.Pr
 		if r.full {
 			s.finishFull(r.remainder.Started, done, err)
 		}
+		special := s.Special
 		pass.Finish(&s.Findings, err)
+		j.logSpecial(special, s.Special)
 	}
-	return result{err: err, warning: done.Warning, completeTo: p.Started, objects: done.Objects, copied: done.Copied, unverified: done.Unverified != nil, update: update}
+	return result{
+		err: err, warning: done.Warning, completeTo: p.Started, objects: done.Objects, copied: done.Copied,
+		waited: done.Waited, unverified: done.Unverified != nil, update: update,
+	}
+}
+
+// logSpecial names the entries that no copy has, unless the last run has found the same ones.
+func (j *job) logSpecial(before, now *objects.Kept) {
+	if now != nil && (before == nil || before.Text() != now.Text()) {
+		j.log.Info("sockets, pipes and devices are not copied", "files", now.Text())
+	}
 }
 
 // mostCompared is the number of objects that a part of a full run compares at most. They wait for the workers in a file
@@ -62,7 +74,15 @@ func (m objectMethod) options(j *job, r request, p *transfer.Progress) objects.O
 	o := objects.Options{
 		Dataset: m.Name, Deletes: m.Deletes, MaxChange: m.MaxChange, Trash: m.Trash, Accept: r.accept, Discard: r.discard,
 		Since: r.direction.Since, Diverged: r.direction.Diverged, Full: r.full, Remainder: r.remainder,
-		SpoolDir: j.cfg.Folder, Clock: j.clock, Limiter: j.limiter, Progress: p,
+		SpoolDir: j.cfg.Folder, Clock: j.clock, Limiter: j.limiter, Progress: p, Exclude: m.Exclude,
+	}
+	o.MayWait = func() bool { return j.mayWaitForBackup(r) }
+	o.Waiting = func(waits bool) {
+		if waits {
+			j.awaits("a backup of its target")
+		} else {
+			j.awaits("")
+		}
 	}
 	// If incremental runs wait for a part of a full run, it compares for half of their interval. The second half is left
 	// for copying, or a change right after the listing would wait for two intervals.
@@ -86,7 +106,7 @@ func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*obj
 	}
 	written, other := r.home, record{}
 	if to.Name == j.target.Name {
-		o.From, err = from.Open()
+		o.From, err = j.dataset.Open(from)
 		other = j.dataset.record(from, o.From.Store)
 	} else if written, err = j.open(ctx, to); err == nil {
 		o.From, other = r.home.Place, j.dataset.record(to, written.Store)

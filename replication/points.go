@@ -113,7 +113,9 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 // pointWarning returns the reasons why the files of a recovery point may not work, or "".
 func pointWarning(p recovery.Point) string {
 	var all []string
-	if !p.Consistent() {
+	if p.Overlap != "" {
+		all = append(all, "inconsistent: "+p.Overlap)
+	} else if !p.Consistent() {
 		all = append(all, "inconsistent: "+p.Changed[0]+" changed while it was read")
 	}
 	if text := p.DependencyText(); text != "" {
@@ -207,8 +209,15 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 	}
 	began, _ := r.points.Options().Clock.Now()
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
+		held, err := r.holdCopies(ctx, m.Source.Dir)
+		defer held.release()
+		if err != nil {
+			return err
+		}
 		from, err := recovery.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
+		from.Exclude = m.Exclude
+		from.Overlap = held.inconsistency
 		from.Finish = func(ctx context.Context) error { return r.job.confirmDirection(ctx, r.direction, r.home) }
 		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
 			point, err = r.store(ctx, from)
@@ -283,6 +292,7 @@ type RestoredFiles struct {
 	recovery.Restored
 	Point   time.Time `json:"point"`
 	Changed []string  `json:"changed,omitempty"` // some of the files that make the recovery point inconsistent
+	Overlap string    `json:"overlap,omitempty"` // the run of a copy that makes it inconsistent
 	// Machine is nil unless the files are those of a machine.
 	Machine *recovery.MachineNote `json:"machine,omitempty"`
 }
@@ -307,7 +317,7 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Machine}}, nil
+	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Overlap, point.Machine}}, nil
 }
 
 // choose returns the recovery point for a request, and passes it to r.Selected.

@@ -47,7 +47,7 @@ func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, d
 		destination, err = d.openDestination(r.Stores, r.To)
 	}
 	if err == nil && r.From == "" && d.asOf.IsZero() && copied.String() == destination.String() {
-		copied, err = d.Source.Open()
+		copied, err = d.Open(d.Source)
 	}
 	return copied, destination, err
 }
@@ -67,12 +67,13 @@ func (d Dataset) openCopy(ctx context.Context, from string) (objects.Place, erro
 // openDestination opens STORE/FOLDER if the store is configured, else a directory, which it creates. A directory inside a
 // store is opened as a folder of it, because the jobs look there for restores that have not finished.
 func (d Dataset) openDestination(stores map[string]Settings, to string) (objects.Place, error) {
+	d.Exclude = nil // a restore must see all files that are in its way
 	name, folder, _ := strings.Cut(to, "/")
 	if settings, there := stores[name]; there {
 		if folder != "" {
 			folder = strings.TrimSuffix(folder, "/") + "/"
 		}
-		return Location{Name: name, Settings: settings, Prefix: folder}.Open()
+		return d.Open(Location{Name: name, Settings: settings, Prefix: folder})
 	}
 	if err := recovery.MakeDestination(to); err != nil {
 		return objects.Place{}, err
@@ -91,10 +92,10 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (objects
 	for _, l := range locations {
 		if folder, inside := folderIn(l.Dir, path); inside && l.client == nil {
 			l.Prefix = folder
-			return l.Open()
+			return d.Open(l)
 		}
 	}
-	return Location{Name: to, Settings: Settings{Dir: to}}.Open()
+	return d.Open(Location{Name: to, Settings: Settings{Dir: to}})
 }
 
 // folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes

@@ -49,13 +49,15 @@ type State struct {
 	Untrusted bool `json:"untrusted,omitempty"`
 	// Unlocated reports that the last run found no host of a machine. The next run is due when one is found.
 	Unlocated bool `json:"unlocated,omitempty"`
-	// Awaits names the work for which the current run of a machine waits. It is only valid during Copying.
+	// Awaits names the work for which the current run waits. It is only valid during Copying.
 	Awaits string `json:"awaits,omitempty"`
 	// Previous is the condition before the current run. It is only valid during Copying.
 	Previous Condition `json:"previous,omitempty"`
 	// CompleteTo is the time before which everything written to the source is at the target; zero before the first
 	// complete run.
-	CompleteTo      time.Time     `json:"complete_to,omitzero"`
+	CompleteTo time.Time `json:"complete_to,omitzero"`
+	// Begun is the time since which the first complete run is due. It is zero after that run.
+	Begun           time.Time     `json:"begun,omitzero"`
 	transfer.Amount               // of the current run
 	Troubled        time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
 	Next            time.Time     `json:"next,omitzero"`           // run
@@ -106,7 +108,9 @@ func (s *State) setDirection(to Direction) {
 	s.Conflicts, s.Collected, s.PointState = before.Conflicts, before.Collected, points
 }
 
-func (s *State) begin(d Direction) { *s = State{Condition: Waiting, Direction: d, Done: s.Done} }
+func (s *State) begin(d Direction) {
+	*s = State{Condition: Waiting, Direction: d, Done: s.Done, Begun: d.Since}
+}
 
 // Orders of operators are part of the lease, so they survive a change of the owner, except for Accept and Discard.
 type Orders struct {

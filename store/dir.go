@@ -2,25 +2,19 @@ package store
 
 import (
 	"context"
-	"crypto/md5"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
-	"path"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // directory stores each object as a file. Files are written under a temporary name and renamed, so readers never see
@@ -28,38 +22,47 @@ import (
 type directory struct {
 	root  string   // absolute path
 	named []string // see OpenDir
-	mu    sync.Mutex
+	tree  *Tree    // nil if only regular files are objects
+	mu    *sync.Mutex
 }
 
-// The extended attributes of a file that Pharos wrote.
-const (
-	etagAttribute   = "user.pharos.etag" // ETag, size and modification time when it was written
-	headerAttribute = "user.pharos.header"
-	partAttribute   = "user.pharos.part" // size of the first part of a multipart upload
-)
-
-// statePrefix begins the ETag of a file that another program wrote or changed. The rest is its size and times.
-const statePrefix = "~"
-
+// These are in Folder, but are no objects.
 const (
 	temporary = Folder + "tmp/"
 	uploads   = Folder + "uploads/"
+	sidecars  = Folder + "links/"
 	lockFile  = Folder + "lock"
 )
 
-// OpenDir returns the directory as a store. It follows no symbolic links, except in the paths of the
-// named folders, which end with "/": an operator has chosen those. New files below such a folder take its owner.
+// isInternal reports whether a key belongs to the directory itself.
+func isInternal(key string) bool {
+	inside := func(folder string) bool { return strings.HasPrefix(key, folder) }
+	return inside(temporary) || inside(uploads) || inside(sidecars) || key == lockFile
+}
+
+// OpenDir returns the directory as a store. Only the paths of the root and of the named folders, which end with "/", may
+// have symbolic links, as far as package safepath allows. New files below a named folder take its owner.
 func OpenDir(root string, named ...string) (Store, error) {
-	root, err := filepath.Abs(root)
+	d, err := newDirectory(root, named)
+	if err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+func newDirectory(root string, named []string) (*directory, error) {
+	absolute, err := filepath.Abs(root)
 	if err != nil {
 		return nil, fmt.Errorf("directory %s: %w", root, err)
 	}
-	return &directory{root: root, named: named}, nil
+	return &directory{root: absolute, named: named, mu: new(sync.Mutex)}, nil
 }
 
 func (d *directory) String() string { return d.root }
 
 func (d *directory) IsBucket() bool { return false }
+
+func (d *directory) IsTree() bool { return d.tree != nil }
 
 // checkKey returns the reason why a key cannot be a file, or "".
 func checkKey(key string) string {
@@ -80,115 +83,141 @@ func checkKey(key string) string {
 	return ""
 }
 
-// open opens the root. All files are reached through it, so that no key and no symbolic link leads out of it.
-func (d *directory) open(action, key string) (*os.Root, error) {
+// checkFileKey returns ErrKey if a key cannot be a file.
+func checkFileKey(key string) error {
 	if why := checkKey(key); why != "" {
-		return nil, fmt.Errorf("%s: %s %q: %w: %s", d.root, action, key, ErrKey, why)
+		return fmt.Errorf("%w: %s", ErrKey, why)
 	}
-	r, err := os.OpenRoot(d.root)
-	return r, d.wrap(action, key, err)
+	return nil
 }
 
-func (d *directory) Stat(_ context.Context, key string) (Object, error) {
-	f, o, err := d.readWithMode("read", key)
-	if err != nil {
-		return Object{}, err
-	}
-	return o, f.Close()
+// isFolderKey reports whether a key can be that of a folder in a tree. The root has the empty key.
+func (d *directory) isFolderKey(key string) bool {
+	path, isFolder := strings.CutSuffix(key, "/")
+	return d.tree != nil && (key == "" || isFolder && checkKey(path) == "")
 }
 
-// read opens a regular file.
-func (d *directory) read(action, key string) (*os.File, Object, error) {
-	r, err := d.open(action, key)
-	if err != nil {
-		return nil, Object{}, err
+// checkKey returns ErrKey if the directory cannot have an object with a key.
+func (d *directory) checkKey(key string) error {
+	if d.isFolderKey(key) {
+		return nil
 	}
-	defer func() { _ = r.Close() }()
-	if d.obstacle(key) != "" {
-		return nil, Object{}, d.wrap(action, key, fs.ErrNotExist)
-	}
-	f, err := r.OpenFile(key, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO must not block
-	if err != nil {
-		return nil, Object{}, d.wrap(action, key, err)
-	}
-	o, err := describe(f, key)
-	if err != nil {
-		_ = f.Close()
-		return nil, Object{}, d.wrap(action, key, err)
-	}
-	return f, o, nil
+	return checkFileKey(key)
 }
 
-// describe returns the object in an open file, with its header.
-func describe(f *os.File, key string) (Object, error) {
-	info, err := f.Stat()
-	if err != nil {
-		return Object{}, err
+// opened is an object that can be read.
+type opened struct {
+	Object
+	file   *os.File // nil for a link or folder
+	target string   // of a link
+}
+
+func (o opened) Close() error {
+	if o.file == nil {
+		return nil
 	}
-	if !info.Mode().IsRegular() {
-		return Object{}, fs.ErrNotExist
+	return o.file.Close()
+}
+
+// read opens the object at the end of a way. Entries that are no objects count as missing.
+func (w *way) read() (opened, error) {
+	if !w.complete() {
+		return opened{}, fs.ErrNotExist
 	}
-	o := object(key, info, attribute(f, etagAttribute))
-	if header := attribute(f, headerAttribute); len(header) > 0 {
-		if err := json.Unmarshal(header, &o.Header); err != nil {
-			return o, fmt.Errorf("extended attribute %s: %w", headerAttribute, err)
+	if w.name == "" {
+		o, err := describe(w.last().File, w.key)
+		return opened{Object: o}, err
+	}
+	s, err := w.last().status(w.name) // merely opening a device can have effects
+	switch {
+	case err != nil:
+		return opened{}, err
+	case s.mode.Type() == fs.ModeSymlink && w.tree != nil:
+		target, s, err := w.last().readLink(w.name)
+		if err != nil {
+			return opened{}, err
 		}
+		o, err := w.describeLink(w.key, s)
+		return opened{Object: o, target: target}, err
+	case !s.mode.IsRegular():
+		return opened{}, fs.ErrNotExist
 	}
+	f, err := w.last().openFile(w.name, os.O_RDONLY)
+	if err != nil {
+		return opened{}, err
+	}
+	o, err := describe(f, w.key)
+	if err != nil {
+		return opened{}, errors.Join(err, f.Close())
+	}
+	return opened{Object: o, file: f}, nil
+}
+
+// find is read for an object whose content is not needed.
+func (w *way) find() (Object, error) {
+	o, err := w.read()
+	return o.Object, errors.Join(err, o.Close())
+}
+
+// readWithMode opens an object, and adds ModeHeader.
+func (d *directory) readWithMode(key string) (opened, error) {
+	if err := d.checkKey(key); err != nil {
+		return opened{}, err
+	}
+	w, err := d.walkTo(key)
+	if err != nil {
+		return opened{}, err
+	}
+	defer w.close()
+	o, err := w.read()
+	if err != nil {
+		return opened{}, err
+	}
+	p, err := w.permissionsOf(o)
+	if err != nil {
+		return opened{}, errors.Join(err, o.Close())
+	}
+	if o.Header == nil {
+		o.Header = map[string]string{}
+	}
+	o.Header[ModeHeader] = p.String()
 	return o, nil
 }
 
-// attribute returns the value of an extended attribute, or nil if the file has none.
-func attribute(f *os.File, name string) []byte {
-	size, err := unix.Fgetxattr(int(f.Fd()), name, nil)
-	if err != nil || size == 0 {
-		return nil
+func (d *directory) Stat(_ context.Context, key string) (Object, error) {
+	o, err := d.readWithMode(key)
+	if err != nil {
+		return Object{}, d.wrap("read", key, err)
 	}
-	value := make([]byte, size)
-	if size, err = unix.Fgetxattr(int(f.Fd()), name, value); err != nil {
-		return nil
-	}
-	return value[:size]
-}
-
-// object returns the description of a file. recorded is its etagAttribute, which is valid only if the file has not
-// changed since.
-func object(key string, info fs.FileInfo, recorded []byte) Object {
-	o := Object{Key: key, Size: info.Size(), Modified: info.ModTime()}
-	if etag, state, ok := strings.Cut(string(recorded), " "); ok && state == stateOf(info) {
-		o.ETag = etag
-		return o
-	}
-	stat := info.Sys().(*syscall.Stat_t)
-	changed := time.Unix(stat.Ctim.Unix())
-	if changed.After(o.Modified) { // the content may have changed although the modification time was reset
-		o.Modified = changed
-	}
-	o.ETag = fmt.Sprintf("%s%s-%d-%d", statePrefix, strings.ReplaceAll(stateOf(info), " ", "-"), changed.UnixNano(), stat.Ino)
-	return o
-}
-
-func stateOf(info fs.FileInfo) string {
-	return fmt.Sprintf("%d %d", info.Size(), info.ModTime().UnixNano())
+	return o.Object, o.Close()
 }
 
 func (d *directory) Open(_ context.Context, key string, r Range) (io.ReadCloser, Object, error) {
-	f, o, err := d.readWithMode("read", key)
+	o, err := d.readWithMode(key)
 	if err != nil {
-		return nil, Object{}, err
+		return nil, Object{}, d.wrap("read", key, err)
 	}
 	if r.ETag != "" && r.ETag != o.ETag {
-		size, grown := sizeBefore(r.ETag, o)
+		size, grown := sizeBefore(r.ETag, o.Object)
 		if !r.Growing || !grown {
-			_ = f.Close()
+			_ = o.Close()
 			return nil, Object{}, d.wrap("read", key, ErrChanged)
 		}
 		o.ETag, o.Size = r.ETag, size
 	}
+	return o.reader(r), o.Object, nil
+}
+
+// reader returns a part of the content. Closing it closes the object.
+func (o opened) reader(r Range) io.ReadCloser {
 	length := o.Size - r.Offset
 	if r.Length > 0 {
 		length = min(length, r.Length)
 	}
-	return &reader{section: io.NewSectionReader(f, r.Offset, length), file: f, begun: o, growing: r.Growing}, o, nil
+	if o.file == nil {
+		return io.NopCloser(io.NewSectionReader(strings.NewReader(o.target), r.Offset, length))
+	}
+	return &reader{section: io.NewSectionReader(o.file, r.Offset, length), file: o.file, begun: o.Object, growing: r.Growing}
 }
 
 // sizeBefore returns the size of a file when it had the ETag, and whether it has only grown since.
@@ -226,240 +255,17 @@ func (r *reader) Read(p []byte) (int, error) {
 
 func (r *reader) Close() error { return r.file.Close() }
 
-func (d *directory) Put(_ context.Context, w Write) (o Object, err error) {
-	r, err := d.open("write", w.Key)
-	if err != nil {
-		return Object{}, err
-	}
-	defer func() { _ = r.Close() }()
-	f, name, err := createTemporary(r)
-	if err != nil {
-		return Object{}, d.wrap("write", w.Key, err)
-	}
-	defer func() {
-		_ = f.Close()
-		if err != nil {
-			_ = r.Remove(name)
-		}
-	}()
-	sum := md5.New()
-	n, err := io.Copy(f, io.TeeReader(w.Body, sum))
-	if err == nil && n != w.Size {
-		err = fmt.Errorf("received %d bytes, expected %d", n, w.Size)
-	}
-	if got := sum.Sum(nil); err == nil && w.MD5 != nil && string(got) != string(w.MD5) {
-		err = fmt.Errorf("the content has the MD5 %x, expected %x", got, w.MD5)
-	}
-	if err != nil {
-		return Object{}, d.wrap("write", w.Key, err)
-	}
-	o, err = d.publish(r, file{File: f, name: name, etag: hex.EncodeToString(sum.Sum(nil)), header: w.Header}, w.Key, w.If)
-	return o, d.wrap("write", w.Key, err)
-}
-
-// create creates a private file and its folders.
-func create(r *os.Root, name string) (f *os.File, err error) {
-	err = inFolder(r, name, func() error {
-		f, err = r.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, privateFile.mode)
-		return err
-	})
-	return f, err
-}
-
-// inFolder calls write, and once more if the folder of the name had to be created. New folders are private.
-func inFolder(r *os.Root, name string, write func() error) error {
-	err := write()
-	if errors.Is(err, fs.ErrNotExist) {
-		if err = makeFolders(r, name, nil, ownOwner); err == nil {
-			err = write()
-		}
-	}
-	return err
-}
-
-// file is a complete file under its temporary name.
-type file struct {
-	*os.File
-	name     string
-	etag     string
-	header   map[string]string
-	partSize int64 // 0 if it was not uploaded in parts
-}
-
-// setAttributes stores the description of an object with its file.
-func (f file) setAttributes() error {
-	info, err := f.Stat()
-	if err == nil && time.Since(info.ModTime()).Abs() > time.Second { // the server of a network file system has its own clock
-		now := unix.NsecToTimeval(time.Now().UnixNano())
-		_ = unix.Futimes(int(f.Fd()), []unix.Timeval{now, now}) // some servers don't allow it
-		info, err = f.Stat()
-	}
-	if err != nil {
-		return err
-	}
-	attributes := map[string][]byte{etagAttribute: []byte(f.etag + " " + stateOf(info))}
-	header := maps.Clone(f.header)
-	if delete(header, ModeHeader); len(header) > 0 { // the file itself has the mode
-		if attributes[headerAttribute], err = json.Marshal(header); err != nil {
-			return err
-		}
-	}
-	if f.partSize > 0 {
-		attributes[partAttribute] = strconv.AppendInt(nil, f.partSize, 10)
-	}
-	for name, value := range attributes {
-		err := unix.Fsetxattr(int(f.Fd()), name, value, 0)
-		if err != nil && !errors.Is(err, unix.ENOTSUP) { // without attributes the file looks like a file of another program
-			return fmt.Errorf("extended attribute %s: %w", name, err)
-		}
-	}
-	return nil
-}
-
-// publish gives a complete file its attributes and its final name, under the condition of Write.If.
-func (d *directory) publish(r *os.Root, f file, key, condition string) (Object, error) {
-	if err := f.setAttributes(); err != nil {
-		return Object{}, err
-	}
-	unlock, err := d.lock(r)
-	if err != nil {
-		return Object{}, err
-	}
-	defer unlock()
-	if err := d.holds(key, condition); err != nil {
-		return Object{}, err
-	}
-	if err := d.makeWay(r, key, condition == Displace); err != nil {
-		return Object{}, err
-	}
-	if err := d.rename(r, f, key); err != nil {
-		return Object{}, err
-	}
-	return describe(f.File, key)
-}
-
-// lock excludes other writers of this directory, also those of other processes.
-func (d *directory) lock(r *os.Root) (unlock func(), err error) {
-	d.mu.Lock()
-	var f *os.File
-	err = inFolder(r, lockFile, func() error {
-		f, err = r.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, privateFile.mode)
-		return err
-	})
-	if err == nil {
-		if err = unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
-			_ = f.Close()
-		}
-	}
-	if err != nil {
-		d.mu.Unlock()
-		return nil, fmt.Errorf("lock: %w", err)
-	}
-	return func() {
-		_ = f.Close() // unlocks
-		d.mu.Unlock()
-	}, nil
-}
-
-// holds returns ErrChanged unless the condition of a write is met.
-func (d *directory) holds(key, condition string) error {
-	if condition == "" {
-		return nil
-	}
-	f, now, err := d.read("read", key)
-	if err == nil {
-		_ = f.Close()
-	}
-	switch {
-	case errors.Is(err, ErrNotFound) && (condition == Absent || condition == Displace):
-		return nil
-	case errors.Is(err, ErrNotFound), err == nil && now.ETag != condition:
-		return ErrChanged
-	}
-	return err
-}
-
-// Copy makes a hard link, because this package replaces files and never changes them. The content of a file that another
-// program wrote is copied: that program may change it, and a link would change its ctime and so its ETag. New folders are
-// private, because the mode of the file may rely on the folders that it had.
-func (d *directory) Copy(ctx context.Context, from Object, to string) error {
-	f, o, err := d.readWithMode("copy", from.Key)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	if o.ETag != from.ETag {
-		return d.wrap("copy", from.Key, ErrChanged)
-	}
-	r, err := d.open("copy", to)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = r.Close() }()
-	if !o.Hashed() {
-		if err := makeFolders(r, to, nil, ownOwner); err != nil {
-			return d.wrap("copy", from.Key, err)
-		}
-		_, err := d.Put(ctx, Write{Key: to, Body: f, Size: o.Size, Header: o.Header})
-		return err
-	}
-	unlock, err := d.lock(r)
-	if err != nil {
-		return d.wrap("copy", from.Key, err)
-	}
-	defer unlock()
-	err = inFolder(r, to, func() error { return r.Link(from.Key, to) })
-	if errors.Is(err, fs.ErrExist) {
-		if err = r.Remove(to); err == nil {
-			err = r.Link(from.Key, to)
-		}
-	}
-	return d.wrap("copy", from.Key, err)
-}
-
-func (d *directory) Delete(_ context.Context, key, etag string) error {
-	r, err := d.open("delete", key)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = r.Close() }()
-	unlock, err := d.lock(r)
-	if err != nil {
-		return d.wrap("delete", key, err)
-	}
-	defer unlock()
-	f, now, err := d.read("delete", key)
-	if errors.Is(err, ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	_ = f.Close()
-	if now.ETag != etag {
-		return d.wrap("delete", key, ErrChanged)
-	}
-	if err := r.Remove(key); err != nil {
-		return d.wrap("delete", key, err)
-	}
-	stays := append([]string{"./", Folder}, d.named...) // a top folder has the owner for later copies
-	for dir := path.Dir(key); !slices.Contains(stays, dir+"/") && r.Remove(dir) == nil; dir = path.Dir(dir) {
-	}
-	return nil
-}
-
 func (d *directory) PartSize(_ context.Context, key string) (int64, error) {
-	f, _, err := d.read("read", key)
+	o, err := d.readWithMode(key)
 	if err != nil {
-		return 0, err
+		return 0, d.wrap("read", key, err)
 	}
-	defer func() { _ = f.Close() }()
-	text := make([]byte, 20)
-	n, err := unix.Fgetxattr(int(f.Fd()), partAttribute, text)
-	if err != nil {
+	defer func() { _ = o.Close() }()
+	text := attribute(o.file, partAttribute)
+	if text == nil {
 		return 0, nil // it was not uploaded in parts
 	}
-	size, err := strconv.ParseInt(string(text[:n]), 10, 64)
+	size, err := strconv.ParseInt(string(text), 10, 64)
 	return size, d.wrap("read", key, err)
 }
 
@@ -473,6 +279,8 @@ func (d *directory) wrap(action, key string, err error) error {
 	var kind error
 	switch {
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrChanged), errors.Is(err, ErrKey):
+	case errors.As(err, new(*safepath.LinkError)):
+		return fmt.Errorf("%s: %w", d.root, err) // it concerns all keys, and no permission would help
 	case errors.Is(err, fs.ErrNotExist):
 		kind = ErrNotFound
 	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.EISDIR), errors.Is(err, unix.ENOTEMPTY), errors.Is(err, fs.ErrExist):

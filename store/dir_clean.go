@@ -4,81 +4,47 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// obstacle returns the first part of a key that exists, but is no folder or, at the end of the key,
-// no regular file. It returns "" if there is none. The key of a folder ends with "/".
-func (d *directory) obstacle(key string) string {
-	for _, name := range append(foldersOf(key), key) {
-		isFolder := name != key || strings.HasSuffix(key, "/")
-		named := func(folder string) bool { return strings.HasPrefix(folder, path.Clean(name)+"/") }
-		if isFolder && slices.ContainsFunc(d.named, named) {
-			continue
-		}
-		info, err := os.Lstat(filepath.Join(d.root, name))
-		if err != nil {
-			return "" // it is missing, or the caller gets the same error
-		}
-		if isFolder && !info.IsDir() || !isFolder && !info.Mode().IsRegular() {
-			return name
-		}
-	}
-	return ""
-}
-
-// makeWay returns ErrInTheWay if a key has an obstacle, unless it can and may remove it.
-func (d *directory) makeWay(r *os.Root, key string, remove bool) error {
-	name := d.obstacle(key)
-	if name == "" {
-		return nil
-	}
-	if !remove {
-		return fmt.Errorf("%w: remove %q", ErrInTheWay, name)
-	}
-	return r.Remove(name)
-}
-
 // createTemporary creates a file that is locked while it is open, so that Sync can distinguish it
 // from the file of a writer that was killed.
-func createTemporary(r *os.Root) (*os.File, string, error) {
+func createTemporary(in folder) (file, error) {
 	for {
-		name := temporary + rand.Text()
-		f, err := create(r, name)
+		name := rand.Text()
+		f, err := in.open(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 		if err != nil {
-			return nil, "", err
+			return file{}, err
 		}
-		var stat unix.Stat_t
+		var s status
 		if err = unix.Flock(int(f.Fd()), unix.LOCK_EX); err == nil {
-			err = unix.Fstat(int(f.Fd()), &stat)
+			s, err = statusOf(f)
 		}
-		if err == nil && stat.Nlink > 0 { // else Sync has removed it before it was locked
-			return f, name, nil
+		if err == nil && s.links > 0 { // else Sync has removed it before it was locked
+			return file{File: f, folder: in, name: name}, nil
 		}
 		if _ = f.Close(); err != nil {
-			return nil, "", errors.Join(err, r.Remove(name))
+			return file{}, errors.Join(err, in.remove(name))
 		}
 	}
 }
 
-// Sync also removes the temporary files that writers left behind when they died.
+// Sync also removes the temporary files that writers left behind when they died. After an error,
+// they remain until the next call.
 func (d *directory) Sync(context.Context) error {
-	r, err := os.OpenRoot(d.root)
+	d.removeAbandonedFiles()
+	d.removeAbandonedUploads()
+	d.sweepSidecars()
+	w, err := d.wayTo("")
 	if err != nil {
 		return d.wrap("sync", "", err)
 	}
-	defer func() { _ = r.Close() }()
-	d.removeAbandoned(r)
-	f, err := r.Open(".")
+	defer w.close()
+	f, err := w.last().open(".", os.O_RDONLY)
 	if err != nil {
 		return d.wrap("sync", "", err)
 	}
@@ -86,34 +52,57 @@ func (d *directory) Sync(context.Context) error {
 	return d.wrap("sync", "", unix.Syncfs(int(f.Fd())))
 }
 
-// removeAbandoned removes temporary files without a writer, and uploads that Uploads can't list.
-// After an error, they remain until the next call.
-func (d *directory) removeAbandoned(r *os.Root) {
-	if d.obstacle(temporary) != "" || d.obstacle(uploads) != "" {
+// removeAbandonedFiles removes the temporary files and links without a writer.
+func (d *directory) removeAbandonedFiles() {
+	w, err := d.walkTo(temporary)
+	if err != nil {
 		return
 	}
-	files, _ := fs.ReadDir(r.FS(), path.Clean(temporary))
-	for _, e := range files {
-		if f, err := r.OpenFile(temporary+e.Name(), os.O_RDWR|syscall.O_NONBLOCK, 0); err == nil {
-			if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-				_ = r.Remove(temporary + e.Name())
+	defer w.close()
+	names, _ := w.last().names()
+	for _, name := range names {
+		f, err := w.last().openFile(name, os.O_RDWR)
+		if errors.Is(err, fs.ErrNotExist) { // a link, whose writer would have the lock
+			if unlock, err := d.lock(); err == nil {
+				_ = w.last().remove(name)
+				unlock()
 			}
-			_ = f.Close()
 		}
+		if err != nil {
+			continue
+		}
+		if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+			_ = w.last().remove(name)
+		}
+		_ = f.Close()
 	}
-	folders, _ := fs.ReadDir(r.FS(), path.Clean(uploads))
-	if len(folders) == 0 {
+}
+
+// removeAbandonedUploads removes the uploads that Uploads can't list.
+func (d *directory) removeAbandonedUploads() {
+	w, err := d.walkTo(uploads)
+	if err != nil {
 		return
 	}
-	unlock, err := d.lock(r) // StartUpload holds it until the record is complete
+	defer w.close()
+	ids, _ := w.last().names()
+	if len(ids) == 0 {
+		return
+	}
+	unlock, err := d.lock() // startUpload holds it until the record is complete
 	if err != nil {
 		return
 	}
 	defer unlock()
-	for _, e := range folders {
-		info, err := r.Stat(uploads + e.Name() + "/" + uploadInfo)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
-			_ = r.RemoveAll(uploads + e.Name())
+	for _, id := range ids {
+		upload, err := w.last().sub(id)
+		if err != nil {
+			continue
+		}
+		info, err := upload.status(uploadInfo)
+		_ = upload.Close()
+		if err == unix.ENOENT || err == nil && info.size == 0 {
+			_ = w.last().removeWithFiles(id)
 		}
 	}
 }
@@ -121,20 +110,26 @@ func (d *directory) removeAbandoned(r *os.Root) {
 // RemoveFolder removes Folder from a directory that was only the destination of a restore. It keeps
 // a Folder with any object or temporary file.
 func RemoveFolder(root string) {
-	r, err := os.OpenRoot(root)
+	d, err := newDirectory(root, nil)
 	if err != nil {
 		return
 	}
-	defer func() { _ = r.Close() }()
-	entries, _ := fs.ReadDir(r.FS(), path.Clean(Folder))
-	for _, e := range entries {
-		if name := Folder + e.Name(); name != lockFile && name+"/" != temporary && name+"/" != uploads {
+	w, err := d.walkTo(Folder)
+	if err != nil {
+		return
+	}
+	defer w.close()
+	names, _ := w.last().names()
+	for _, name := range names {
+		if !isInternal(Folder+name) && !isInternal(Folder+name+"/") {
 			return
 		}
 	}
-	for _, name := range []string{temporary, uploads, lockFile, Folder} {
-		if err := r.Remove(path.Clean(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, key := range []string{temporary, uploads, lockFile} {
+		if err := w.last().remove(path.Base(key)); err != nil && err != unix.ENOENT {
 			return
 		}
 	}
+	_ = w.last().removeWithFiles(path.Base(sidecars))
+	_ = w.removeLast()
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"iter"
@@ -10,86 +11,91 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // listing is a run through a directory.
 type listing struct {
+	*directory
 	ctx           context.Context
-	root          string
 	prefix, after string
 	yield         func(Object, error) bool
+	recent        int64  // the time from which entries are Entry.Recent
 	attribute     []byte // buffer
 	vanished      bool   // a file or folder was deleted during the listing
 }
 
-// List skips everything but regular files and folders. Symbolic links are not followed.
+// timeResolution is the longest step of the times of a file system, and the error of its clock.
+const timeResolution = 2 * time.Second
+
+// List follows no symbolic links. Unless the directory is a tree, it has only regular files.
 func (d *directory) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		l := &listing{ctx: ctx, root: d.root, prefix: prefix, after: after, yield: yield, attribute: make([]byte, 4096)}
-		start := prefix[:strings.LastIndexByte(prefix, '/')+1]
-		if start != "" && checkKey(strings.TrimSuffix(start, "/")) != "" {
-			return // no file can have this prefix
-		}
-		if found, err := d.hasFolder(start); !found {
-			if err != nil {
-				yield(Object{}, d.wrap("list", prefix, err))
-			}
-			return
-		}
-		more, err := l.folder(start)
-		if err == nil && more && l.vanished {
-			err = d.checkLeft(ctx, start)
-		}
-		if err != nil {
+		l := &listing{directory: d, ctx: ctx, prefix: prefix, after: after, yield: yield, attribute: make([]byte, 4096)}
+		l.recent = time.Now().Add(-timeResolution).UnixNano()
+		if err := l.run(); err != nil {
 			yield(Object{}, d.wrap("list", prefix, err))
 		}
 	}
 }
 
-// hasFolder reports whether a folder exists. It is an error if the root is missing, or if a link or file is in the way.
-func (d *directory) hasFolder(key string) (bool, error) {
-	r, err := os.OpenRoot(d.root)
+// run lists the folder of the prefix. It is an error if the root is missing, or if a link or file is in the way.
+func (l *listing) run() error {
+	start := l.prefix[:strings.LastIndexByte(l.prefix, '/')+1]
+	if start != "" && checkKey(strings.TrimSuffix(start, "/")) != "" {
+		return nil // no file can have this prefix
+	}
+	w, err := l.wayTo(start)
 	if err != nil {
-		return false, err
+		return err
 	}
-	defer func() { _ = r.Close() }()
-	if key != "" {
-		if err := d.makeWay(r, key, false); err != nil {
-			return false, err
-		}
+	defer w.close()
+	if err := w.advance(); err == unix.ENOENT {
+		return nil
+	} else if err != nil {
+		return err
 	}
-	if _, err = r.Stat(filepath.Clean(key)); errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+	more, err := l.folder(w.last(), start)
+	if err == nil && more && l.vanished {
+		return l.checkLeft(l.ctx, start)
 	}
-	return err == nil, err
+	return err
 }
 
 // checkLeft returns an error if a folder has no files after some vanished from it: they were probably not deleted, but the
 // directory was destroyed or unmounted, and the listing lacks the others.
 func (d *directory) checkLeft(ctx context.Context, folder string) error {
-	for _, err := range d.List(ctx, folder, "") {
+	files := *d
+	files.tree = nil
+	for _, err := range files.List(ctx, folder, "") {
 		return err
 	}
 	return errors.New("it became empty while it was listed")
 }
 
-// folder lists a folder, whose key is empty or ends with "/", and those below it. It reports whether the caller wants
+// folder lists an open folder, whose key is empty or ends with "/", and those below it. It reports whether the caller wants
 // more objects.
-func (l *listing) folder(key string) (more bool, err error) {
+func (l *listing) folder(f folder, key string) (more bool, err error) {
 	for last, rest := "", true; rest; {
 		var names []string
-		names, rest, err = readNames(filepath.Join(l.root, key), last, namesAtOnce)
+		names, rest, err = readNames(f, last, namesAtOnce)
 		if vanished(err) {
-			l.vanished = true
-			return true, nil
+			return l.noteVanished(key), nil
 		}
 		if err != nil {
 			return false, err
 		}
+		if last == "" { // only now, so that its times cover the changes that the names have missed
+			if more, err = l.folderItself(f, key, len(names) == 0); err != nil || !more {
+				return false, err
+			}
+		}
 		for _, name := range names {
-			if more, err = l.entry(key + name); err != nil || !more {
+			if more, err = l.entry(f, name, key+name); err != nil || !more {
 				return false, err
 			}
 			last = name
@@ -98,11 +104,41 @@ func (l *listing) folder(key string) (more bool, err error) {
 	return true, nil
 }
 
+// folderItself lists a folder as an object of a tree. In Folder, only the empty ones count: the others go with their files.
+func (l *listing) folderItself(f folder, key string, empty bool) (more bool, err error) {
+	wanted := strings.HasPrefix(key, l.prefix) && (l.after == "" || key > l.after)
+	implied := strings.HasPrefix(key, Folder) && (!empty || key == l.prefix)
+	if l.tree == nil || !wanted || implied {
+		return true, nil
+	}
+	s, err := statusOf(f.File)
+	if err != nil {
+		return false, err
+	}
+	o := object(key, s, parseRecord(attribute(f.File, recordAttribute)))
+	o.Entry.Empty = empty
+	return l.add(o), nil
+}
+
+func (l *listing) add(o Object) (more bool) {
+	o.Entry.Recent = o.Entry.Changed >= l.recent
+	return l.yield(o, nil)
+}
+
+// noteVanished notes an entry that was deleted or renamed after its name was read.
+func (l *listing) noteVanished(key string) (more bool) {
+	l.vanished = true
+	if l.tree == nil || strings.HasPrefix(key, Folder) {
+		return true
+	}
+	return l.yield(Object{}, &UnlistedError{key, fmt.Errorf("%s: %q: %w", l.root, key, ErrNotFound)})
+}
+
 // vanished reports whether an error means that an entry was deleted, or its folder replaced by a file.
 func vanished(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
 // entry lists a file, or a folder with its files.
-func (l *listing) entry(key string) (more bool, err error) {
+func (l *listing) entry(in folder, name, key string) (more bool, err error) {
 	if err := l.ctx.Err(); err != nil {
 		return false, err
 	}
@@ -110,15 +146,15 @@ func (l *listing) entry(key string) (more bool, err error) {
 		return true, nil
 	}
 	if strings.HasSuffix(key, "/") {
-		more, err = l.folder(key)
+		more, err = l.subfolder(in, strings.TrimSuffix(name, "/"), key)
 	} else {
-		more, err = l.file(key)
+		more, err = l.file(in, name, key)
 	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.ENAMETOOLONG) {
 		if key == l.prefix+"lost+found/" { // mkfs creates it at the top of a volume, for root only
 			return true, nil
 		}
-		return l.yield(Object{}, &UnlistedError{key, err}), nil
+		return l.yield(Object{}, &UnlistedError{key, fmt.Errorf("%s: %w", filepath.Join(l.root, key), err)}), nil
 	}
 	return more, err
 }
@@ -130,31 +166,58 @@ func (l *listing) skips(key string) bool {
 	if !inPrefix || hidden(key, l.prefix) {
 		return true
 	}
-	if key == temporary || key == uploads || key == lockFile { // they are no objects
+	if isInternal(key) || l.excludes(key) {
 		return true
 	}
 	containsAfter := below && strings.HasPrefix(l.after, key)
 	return l.after != "" && key <= l.after && !containsAfter
 }
 
-func (l *listing) file(key string) (more bool, err error) {
-	path := filepath.Join(l.root, key)
-	info, err := os.Lstat(path)
+// excludes reports whether the patterns of a tree leave out an entry whose folder they do not.
+func (l *listing) excludes(key string) bool {
+	if l.tree == nil || strings.HasPrefix(key, Folder) {
+		return false
+	}
+	relative, inside := strings.CutPrefix(key, string(l.tree.Top))
+	return inside && relative != "" && l.tree.Exclude.Match(relative)
+}
+
+// subfolder lists a folder with its files.
+func (l *listing) subfolder(in folder, name, key string) (more bool, err error) {
+	const deepest = 1000 // each level takes a descriptor
+	if strings.Count(key, "/") > deepest {
+		return false, unix.ENAMETOOLONG
+	}
+	f, err := in.sub(name)
 	if vanished(err) {
-		l.vanished = true
-		return true, nil
+		return l.noteVanished(key), nil
 	}
 	if err != nil {
 		return false, err
 	}
-	if !info.Mode().IsRegular() {
+	defer func() { _ = f.Close() }()
+	return l.folder(f, key)
+}
+
+// file lists an entry that is no folder.
+func (l *listing) file(in folder, name, key string) (more bool, err error) {
+	s, err := in.status(name)
+	switch {
+	case vanished(err), err == nil && s.mode.IsDir():
+		return l.noteVanished(key), nil
+	case err != nil:
+		return false, err
+	case s.mode.IsRegular():
+		n, _ := unix.Lgetxattr(safepath.Name(in.File)+"/"+name, recordAttribute, l.attribute) // files of other programs have none
+		return l.add(object(key, s, parseRecord(l.attribute[:max(n, 0)]))), nil
+	case l.tree == nil:
 		return true, nil
+	case s.mode.Type() == fs.ModeSymlink:
+		o, _ := l.describeLink(key, s) // only its header can be invalid
+		o.Header = nil
+		return l.add(o), nil
 	}
-	n, err := unix.Lgetxattr(path, etagAttribute, l.attribute)
-	if err != nil {
-		n = 0
-	}
-	return l.yield(object(key, info, l.attribute[:n]), nil), nil
+	return l.add(object(key, s, record{})), nil
 }
 
 // namesAtOnce is the number of names in a folder that are held in memory. A larger folder is read several times.
@@ -163,8 +226,8 @@ const namesAtOnce = 1 << 16
 // readNames returns the first names in a folder after the given name, up to half more than atOnce, and whether there are
 // more. Those of folders have "/" at the end. They are in the order of the keys: the folder "a" comes after the file
 // "a.txt", because "/" is greater than ".".
-func readNames(path, after string, atOnce int) (names []string, more bool, err error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0) // a FIFO in its place must not block
+func readNames(in folder, after string, atOnce int) (names []string, more bool, err error) {
+	f, err := in.open(".", os.O_RDONLY)
 	if err != nil {
 		return nil, false, err
 	}
@@ -178,7 +241,7 @@ func readNames(path, after string, atOnce int) (names []string, more bool, err e
 				name += "/"
 			}
 			inRange := name > after && (!more || name < names[atOnce-1])
-			if (e.IsDir() || e.Type().IsRegular()) && inRange {
+			if inRange {
 				names = append(names, name)
 			}
 		}

@@ -30,12 +30,14 @@ func TestReadNames(t *testing.T) {
 		}
 	}
 	slices.Sort(want)
+	top := folder{check(os.Open(dir))}
+	defer top.Close()
 	for _, atOnce := range []int{1, 10, 71, 142, 143, 1000} {
 		var got []string
 		for last, more := "", true; more; last = got[len(got)-1] {
 			var names []string
 			var err error
-			if names, more, err = readNames(dir, last, atOnce); err != nil || len(names) == 0 || len(names) > 2*atOnce {
+			if names, more, err = readNames(top, last, atOnce); err != nil || len(names) == 0 || len(names) > 2*atOnce {
 				t.Fatalf("%d names of at most %d after %q, %v", len(names), 2*atOnce, last, err)
 			}
 			got = append(got, names...)

@@ -6,9 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 const defaultACLAttribute = "system.posix_acl_default"
@@ -34,50 +35,46 @@ func CanGiveAway() bool {
 	return err == nil && sets[0].Effective&needed == needed
 }
 
-// TopFolder returns a folder, or the nearest one above it that exists. New files below the folder take its owner.
-func TopFolder(folder string) (string, fs.FileInfo, error) {
-	for folder = filepath.Clean(folder); ; folder = filepath.Dir(folder) {
-		info, err := os.Stat(folder)
-		if !errors.Is(err, fs.ErrNotExist) || folder == filepath.Dir(folder) {
-			return folder, info, err
+// OpenTopFolder opens a folder, or the nearest one above it that exists. New files below the folder take its owner.
+func OpenTopFolder(path string) (*os.File, error) {
+	for path = filepath.Clean(path); ; path = filepath.Dir(path) {
+		f, err := safepath.OpenFolder(path)
+		if !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+			return f, err
 		}
 	}
 }
 
-// HasDefaultACL reports whether new files in a folder get an ACL.
-func HasDefaultACL(folder string) bool {
-	size, _ := unix.Getxattr(folder, defaultACLAttribute, nil)
-	return size > 0
-}
+// HasDefaultACL reports whether new files in an open folder get an ACL.
+func HasDefaultACL(folder *os.File) bool { return attribute(folder, defaultACLAttribute) != nil }
 
-// ownerOf returns the owner for a key. Its top folder is the named folder above it, or else the root.
-func (d *directory) ownerOf(key string) (owner, error) {
-	if strings.HasPrefix(key, Folder) {
+// owner returns the owner for the key of a way. Its top folder is the named folder above it, or else
+// the root. If that is missing, it is the nearest one above it.
+func (w *way) owner() (owner, error) {
+	if strings.HasPrefix(w.key, Folder) {
 		return ownOwner, nil
 	}
-	top := ""
-	for _, named := range d.named {
-		if strings.HasPrefix(key, named) && len(named) > len(top) {
-			top = named
+	named := ""
+	for _, other := range w.named {
+		if strings.HasPrefix(w.key, other) && len(other) > len(named) {
+			named = other
 		}
 	}
-	path, info, err := TopFolder(filepath.Join(d.root, top))
+	top := w.folders[min(strings.Count(named, "/"), len(w.folders)-1)]
+	s, err := statusOf(top.File)
 	if err != nil {
 		return ownOwner, err
 	}
-	o, stat := ownOwner, info.Sys().(*syscall.Stat_t)
-	o.depth = strings.Count(key[len(top):], "/")
-	if stat.Uid != 0 && int(stat.Uid) != os.Geteuid() && CanGiveAway() { // a source must not place files that root trusts
-		o.user = int(stat.Uid)
+	o := ownOwner
+	o.depth = strings.Count(strings.TrimSuffix(w.key[len(named):], "/"), "/")
+	o.acl = attribute(top.File, defaultACLAttribute)
+	if s.user != 0 && s.user != os.Geteuid() && CanGiveAway() { // a source must not place files that root trusts
+		o.user = s.user
 	}
-	if stat.Gid != 0 {
-		o.group = int(stat.Gid)
+	if s.group != 0 {
+		o.group = s.group
 	}
-	if size, _ := unix.Getxattr(path, defaultACLAttribute, nil); size > 0 {
-		o.acl = make([]byte, size)
-		_, err = unix.Getxattr(path, defaultACLAttribute, o.acl)
-	}
-	return o, err
+	return o, nil
 }
 
 // translate returns the permissions of a source for a copy with this owner.

@@ -36,7 +36,7 @@ func TestCopiesTakeTheOwnerOfTheTopFolder(t *testing.T) {
 		{"an ACL at the source only", "755:0 755:1001 770:-1 660:-1", false, 0o700, 0o600},
 		{"ACLs at both", "755:0 770:-1 770:-1 660:-1", true, 0o770, 0o660},
 	} {
-		d := &directory{root: t.TempDir(), named: []string{"images/"}}
+		d := check(newDirectory(t.TempDir(), []string{"images/"}))
 		top := filepath.Join(d.root, "images")
 		err := os.Mkdir(top, 0o750)
 		if err == nil && tc.acl {

@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"syscall"
 )
 
 // ModeHeader is the metadata with the permissions of a file and of the folders above it, from the root of its store:
@@ -25,12 +24,12 @@ var (
 	privateFolder = permission{0o700, noGroup}
 )
 
-func permissionOf(info fs.FileInfo, hasACL bool) permission {
-	p := permission{info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Gid)}
+func permissionOf(s status, hasACL bool) permission {
+	p := permission{s.mode.Perm(), s.group}
 	if hasACL {
 		p.group = noGroup
 	}
-	if info.Mode()&fs.ModeSticky != 0 { // without the bit, all writers could replace all files
+	if s.mode&fs.ModeSticky != 0 { // without the bit, all writers could replace all files
 		p.mode &^= 0o022
 	}
 	return p

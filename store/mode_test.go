@@ -50,7 +50,7 @@ func TestHostileModeMakesNoSetuidFile(t *testing.T) {
 		"755:0 7777777777777777:-1": {0o700, 0o600},
 		"":                          {0o700, 0o600},
 	} {
-		d := &directory{root: t.TempDir()}
+		d := check(newDirectory(t.TempDir(), nil))
 		if _, err := d.Put(t.Context(), Write{Key: "bin/sh", Body: strings.NewReader(""), Header: map[string]string{ModeHeader: header}}); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func (f readerFunc) Read([]byte) (int, error) {
 }
 
 func TestIncompleteFilesArePrivate(t *testing.T) {
-	d := &directory{root: t.TempDir()}
+	d := check(newDirectory(t.TempDir(), nil))
 	header := map[string]string{ModeHeader: "644:-1"}
 	u, err := d.StartUpload(t.Context(), "large", header)
 	if err != nil {

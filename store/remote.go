@@ -18,6 +18,7 @@ type remote struct {
 	name, dir string
 	nodes     []*servingNode
 	preferred *atomic.Int32
+	tree      *Tree // nil unless it is one
 }
 
 // Remote reports whether another node serves a store. Each request then takes a round trip, but many can be in flight.
@@ -49,6 +50,10 @@ func (s *remote) connect(ctx context.Context, contents bool) (n *servingNode, co
 // start sends a request, and returns the response, which must be closed. content is nil for requests without any.
 func (s *remote) start(ctx context.Context, method string, c call, content io.Reader) (*response, error) {
 	c.Store = s.name
+	c.Tree = s.tree
+	if s.tree != nil && method != "list" { // only listings need the patterns
+		c.Tree = &Tree{}
+	}
 	message, err := encodeMessage(c)
 	if err != nil {
 		return nil, err
@@ -221,6 +226,8 @@ func (s *remote) elements(ctx context.Context, method string, c call) iter.Seq2[
 
 func (s *remote) IsBucket() bool { return false }
 
+func (s *remote) IsTree() bool { return s.tree != nil }
+
 func (s *remote) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		for m, err := range s.elements(ctx, "list", call{Key: []byte(prefix), Other: []byte(after)}) {
@@ -253,7 +260,7 @@ func (s *remote) Open(ctx context.Context, key string, part Range) (io.ReadClose
 }
 
 func (s *remote) Put(ctx context.Context, w Write) (Object, error) {
-	m, err := s.do(ctx, "put", call{Key: []byte(w.Key), Part: Part{Size: w.Size}, MD5: w.MD5, Header: w.Header, ETag: w.If}, w.Body)
+	m, err := s.do(ctx, "put", call{Key: []byte(w.Key), Part: Part{Size: w.Size}, MD5: w.MD5, Header: w.Header, ETag: w.If, KeepsContent: w.KeepsContent}, w.Body)
 	return m.Object, err
 }
 

@@ -157,6 +157,9 @@ func (s *server) handle(ctx context.Context, method string, x *request, running 
 	if err != nil {
 		return reply{}, err
 	}
+	if c.Tree != nil {
+		dir = AsTree(dir, *c.Tree)
+	}
 	return x.carryOut(ctx, dir, e, method, c)
 }
 
@@ -178,8 +181,7 @@ func (c call) validate(method string) error {
 // permit returns an error unless other nodes may use a key or a prefix.
 func (e Export) permit(key string) error {
 	inside := func(folder string) bool { return strings.HasPrefix(key, folder) }
-	internal := inside(temporary) || inside(uploads) || key == lockFile
-	if internal || !inside(Folder) && !slices.ContainsFunc(e.Folders, inside) {
+	if isInternal(key) || !inside(Folder) && !slices.ContainsFunc(e.Folders, inside) {
 		return &remoteError{fmt.Sprintf("%s: %q is not in the folder of a dataset, so only this node can use it", e.Dir, key), ErrCredentials}
 	}
 	return nil
@@ -246,7 +248,7 @@ func (x *request) carryOut(ctx context.Context, dir Store, e Export, method stri
 	case "stat":
 		o, err = dir.Stat(ctx, key)
 	case "put":
-		o, err = dir.Put(ctx, Write{Key: key, Body: content, Size: c.Part.Size, MD5: c.MD5, Header: c.Header, If: c.ETag})
+		o, err = dir.Put(ctx, Write{Key: key, Body: content, Size: c.Part.Size, MD5: c.MD5, Header: c.Header, If: c.ETag, KeepsContent: c.KeepsContent})
 	case "copy":
 		x.suspend()
 		err = dir.Copy(ctx, Object{Key: key, ETag: c.ETag}, string(c.Other))

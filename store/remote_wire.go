@@ -19,7 +19,7 @@ import (
 // frames: a kind, a length of 4 bytes, and as many bytes. A request is one message, followed by the plain content of a
 // write. A response is any number of messages and data, and then a message with End. Without that it is incomplete.
 const (
-	remotePath = "/store/1/"
+	remotePath = "/store/2/" // a server of version 1 would take the update of an attribute for an empty file
 
 	messageFrame = 'm' // JSON
 	dataFrame    = 'd'
@@ -47,6 +47,9 @@ type call struct {
 	Parts  []Part            `json:",omitempty"`
 	MD5    []byte            `json:",omitempty"`
 	Header map[string]string `json:",omitempty"`
+
+	Tree         *Tree `json:",omitzero"` // nil unless the store is used as one
+	KeepsContent bool  `json:",omitzero"`
 }
 
 // reply is a result of a method, or an element of a listing.
@@ -70,6 +73,7 @@ var errorKinds = []struct {
 	{"changed", ErrChanged},
 	{"in-the-way", ErrInTheWay},
 	{"key", ErrKey},
+	{"rejected", ErrRejected},
 	{"denied", ErrCredentials},
 	{"full", ErrFull},
 	{"read-only", ErrReadOnly},

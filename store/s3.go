@@ -213,6 +213,8 @@ func (b *bucket) String() string { return b.where }
 
 func (b *bucket) IsBucket() bool { return true }
 
+func (b *bucket) IsTree() bool { return false }
+
 func (b *bucket) local(t time.Time) time.Time { return t.Add(-time.Duration(b.skew.ahead.Load())) }
 
 func (b *bucket) Stat(ctx context.Context, key string) (Object, error) {

@@ -23,6 +23,13 @@ const Absent = "*"
 // way of its key. Only directories support it.
 const Displace = "**"
 
+// Aside is the condition of a write that stores its object without showing it. Object.Version of the
+// result is the ID of an upload: finishing that without parts gives the object its key. Only directories support it.
+const Aside = "*aside"
+
+// Unheld is the condition of a write that fails with ErrChanged during Hold. Only directories support it.
+const Unheld = "*unheld"
+
 // Errors that callers distinguish. They are wrapped with the store, the key and the cause.
 var (
 	ErrNotFound    = errors.New("not found")
@@ -61,7 +68,7 @@ type Object struct {
 	Size int64 // bytes
 	// ETag changes with the content. S3 derives it from the MD5 of the content. See Hashed.
 	ETag string
-	// Modified is the time of the last change, by this node's clock.
+	// Modified is the time of the last change, by this node's clock. For a copy, that is when it was written.
 	Modified time.Time
 	// Header has the content type, other HTTP headers of the object, and user metadata as X-Amz-Meta-NAME.
 	// That of a file has ModeHeader.
@@ -71,6 +78,7 @@ type Object struct {
 	Encryption string
 	// Version is the ID of this version, or empty if the store has no versions. Listings leave it empty.
 	Version string
+	Entry   Entry `json:",omitzero"`
 }
 
 // Hashed reports whether the ETag was derived from the content. The ETag of a file that another program wrote is
@@ -108,6 +116,9 @@ type Write struct {
 	If string
 	// Replaces is the version that is deleted after the write, if the store still has it; empty to keep all versions.
 	Replaces string
+	// KeepsContent gives the file with the ETag If only the header, with its attributes. The write has no body.
+	// Only trees support it. The error is ErrRejected if the content must be written again.
+	KeepsContent bool
 }
 
 // Upload is a multipart upload that is neither completed nor aborted.
@@ -145,6 +156,8 @@ type Store interface {
 	// IsBucket reports whether an S3 server has the store. The order of its listings and the meaning
 	// of its ETags then depend on that server.
 	IsBucket() bool
+	// IsTree reports whether folders and links are objects too: see Tree.
+	IsTree() bool
 	// List returns the objects whose keys begin with prefix and follow after. A directory lists them in the byte order of
 	// their keys. A bucket has the order of its server: SeaweedFS lists a/b before a.txt.
 	// It continues after an UnlistedError and ends after any other. A listing without an error is complete.

@@ -82,6 +82,8 @@ func (v *view) String() string { return v.bucket.String() }
 
 func (v *view) IsBucket() bool { return true }
 
+func (v *view) IsTree() bool { return false }
+
 func (v *view) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		for h, err := range v.bucket.Histories(ctx, prefix, after) {

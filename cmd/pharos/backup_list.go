@@ -132,7 +132,7 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		case one.Inexact != "":
 			state = cs(yellow, "inexact: "+one.Inexact)
 		case !one.Consistent():
-			state = cs(yellow, "inconsistent: "+strings.Join(one.Changed, ", ")+" changed meanwhile")
+			state = cs(yellow, "inconsistent: "+one.Inconsistency("meanwhile"))
 		case len(one.Dependencies) > 0:
 			state = cs(yellow, one.DependencyText())
 		case one.Verified:

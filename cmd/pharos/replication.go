@@ -317,7 +317,7 @@ func (a *app) compareCopies(ctx context.Context, d replication.Dataset, target s
 				a.page().linef("%s to %s:", d.Name, t.Name)
 			}
 		}
-		found, err := a.compareDataset(ctx, d.Source, t, contents)
+		found, err := a.compareDataset(ctx, d, t, contents)
 		all = append(all, found.all...)
 		differ = differ || len(found.counts) > 0
 		if err != nil {
@@ -335,18 +335,18 @@ func (a *app) compareCopies(ctx context.Context, d replication.Dataset, target s
 }
 
 // compareDataset compares a source with a copy and prints the differences as they are found.
-func (a *app) compareDataset(ctx context.Context, from, to replication.Location, contents bool) (differences, error) {
+func (a *app) compareDataset(ctx context.Context, d replication.Dataset, to replication.Location, contents bool) (differences, error) {
 	found := differences{counts: map[string]int{}}
-	source, err := from.Open()
+	source, err := d.Open(d.Source)
 	if err != nil {
 		return found, err
 	}
-	copied, err := to.Open()
+	copied, err := d.Open(to)
 	if err != nil {
 		return found, err
 	}
 	p := a.page()
-	found.objects, err = objects.Compare(ctx, source, copied, contents, func(one objects.Difference) {
+	found.objects, err = objects.Compare(ctx, source, copied, d.Exclude, contents, func(one objects.Difference) {
 		found.counts[one.Kind]++
 		if a.output == "json" {
 			one.Target = to.Name

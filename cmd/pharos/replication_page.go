@@ -55,8 +55,10 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 	}
 	p.recoveryKeys(all)
 	for _, s := range all {
-		if text := s.ArrivedText(); text != nil && !details && now.Sub(s.Direction.Since) < 7*24*time.Hour {
-			p.linef("%s", text[0])
+		if recent := now.Sub(s.Direction.Since) < 7*24*time.Hour; !details && (recent || s.Missing != nil) {
+			for _, text := range s.LateFiles() {
+				p.linef("%s", text)
+			}
 		}
 		p.locks(s, now)
 		if s.Slot != nil && s.Slot.Unlimited {
@@ -122,6 +124,14 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 	if s.Arrived != nil {
 		p.linef("  %s arrived late from %s, after the service had left it:", words.Count(s.Arrived.Count, "file"), s.Target)
 		p.samples(s.Arrived.First, s.Arrived.Count)
+	}
+	if s.Missing != nil {
+		p.linef("  %s from %s still missing at %s:", words.Count(s.Missing.Count, "file"), s.Target, s.Source)
+		p.samples(s.Missing.First, s.Missing.Count)
+	}
+	if s.Special != nil {
+		p.linef("  %s not copied (sockets, pipes and devices):", words.Count(s.Special.Count, "file"))
+		p.samples(s.Special.First, s.Special.Count)
 	}
 	if s.Kept != nil {
 		p.linef("  %s only at %s (-), or in another version there (*), from before the first run in this direction:", words.Count(s.Kept.Count, "object"), s.Target)

@@ -229,8 +229,8 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 		if i := slices.IndexFunc(earlier, recovery.Point.Consistent); i >= 0 {
 			advice = fmt.Sprintf("For the last consistent one before it, use --at %q", recovery.FormatTime(earlier[i].ShownTime()))
 		}
-		a.errPage().linef("Warning: recovery point %s is inconsistent: %s changed during the backup.\n%s",
-			recovery.FormatTime(p.ShownTime()), safe(strings.Join(p.Changed, ", ")), advice)
+		a.errPage().linef("Warning: recovery point %s is inconsistent: %s.\n%s",
+			recovery.FormatTime(p.ShownTime()), safe(p.Inconsistency("during the backup")), advice)
 	}
 	if p.Machine != nil && p.Machine.Consistency == recovery.CrashConsistent {
 		a.errPage().linef("Warning: recovery point %s is crash-consistent: its disks are as after a power failure.", recovery.FormatTime(p.ShownTime()))

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -75,11 +74,7 @@ func TestApplicationUsesItsCopy(t *testing.T) {
 	shell(t, "www-data", dir, "cd at-a; mkdir -p 3/3f empty; echo one >3/3f/first.png; ln -s 3/3f/first.png link")
 	shell(t, "root", dir, "echo deny >at-a/.htaccess")
 	start := func(n *testkit.Node, dropIn string) {
-		n.Wrapper = []string{"setpriv", "--reuid", "daemon", "--regid", "daemon", "--clear-groups"}
-		if found := regexp.MustCompile(`AmbientCapabilities=(.*)`).FindStringSubmatch(dropIn); found != nil {
-			list := strings.ToLower(strings.NewReplacer("CAP_", "+", " ", ",").Replace(found[1]))
-			n.Wrapper = append(n.Wrapper, "--inh-caps", list, "--ambient-caps", list)
-		}
+		n.Wrapper = serviceWrapper("daemon", dropIn)
 		n.Launch()
 	}
 	dropIn, err := a.Run("systemd", "--config", a.Config, "--node", "a")
@@ -113,6 +108,7 @@ func TestApplicationUsesItsCopy(t *testing.T) {
 	if found := shell(t, "www-data", dir+"/at-b", "stat -c '%U:%G %a' 4 4/4e/second.png"); found != "www-data:www-data 755\nwww-data:www-data 640" {
 		t.Errorf("found %q, expected the owner and the modes of the source", found)
 	}
-	awaitOutput(t, a, "doctor stores", "1 symbolic link, such as link", "1 empty folder, such as empty", "1 file, such as .htaccess")
+	awaitOutput(t, a, "doctor stores", "1 file, such as .htaccess")
+	shell(t, "www-data", dir+"/at-b", "test -O link; test -L link; touch empty/file")
 	shell(t, "www-data", dir+"/at-b", "echo three >4/4e/third.png; mkdir 4/4f; echo more >>4/4e/second.png; touch 3/3f/first.png; rm .htaccess")
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 const (
@@ -34,6 +35,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 			optional("incremental", r.schedule(&d.Incremental)),
 			optional("full", r.schedule(&d.Full)),
 			optional("rpo", r.duration(&d.RPO, time.Second, 365*24*time.Hour)),
+			optional("exclude", r.patterns(&d.Exclude)),
 			optional("deletes", oneOf(r.decoder, &d.Deletes, choice[bool]{"keep", false}, choice[bool]{"propagate", true})),
 			optional("max_change", r.percent(&d.MaxChange)),
 			optional("trash", r.duration(&d.Trash, time.Hour, 3650*24*time.Hour)),
@@ -68,6 +70,20 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 		r.s.Replication.Datasets = append(r.s.Replication.Datasets, d)
 	})
 	r.validateMachines(n)
+}
+
+// patterns reads a list of patterns as in .gitignore.
+func (r *settingsReader) patterns(dst *exclude.Patterns) decodeFunc {
+	return func(n *yamlNode) {
+		r.eachItem(n, "patterns", true, r.withText(func(v *yamlNode, line string) {
+			p, err := exclude.Parse(line)
+			if err != nil {
+				r.errorf(v, "%v", err)
+				return
+			}
+			*dst = append(*dst, p)
+		}))
+	}
 }
 
 // location reads STORE or STORE/FOLDER. A store alone means the given folder.

@@ -141,5 +141,6 @@ func (r *settingsReader) validateKind(n *yamlNode, d replication.Dataset) {
 	for _, key := range without {
 		r.reject(n, key, true, "%s", reason)
 	}
+	r.reject(n, "exclude", d.Machine() != nil || d.DatabaseName() != "", "has no meaning for a database or a machine: it selects files")
 	r.reject(n, "pre", d.Points != nil && d.Machine() == nil && d.Source.Node == "", "needs from.node: other nodes of the site can't remove the snapshot")
 }

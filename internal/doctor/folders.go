@@ -55,10 +55,7 @@ func omissions(o appfolder.Omissions, owner string) (findings []Finding) {
 			findings = append(findings, Finding{Result: Warning, Text: text, Remedy: remedy})
 		}
 	}
-	const absent, create = "a copy leaves them out", "create them at each site, if the application needs them"
-	warn(o.Links, "symbolic link", absent+", and the files behind them", create)
-	warn(o.EmptyFolders, "empty folder", absent, create)
-	warn(o.Special, "special file", absent, create)
+	warn(o.Special, "special file", "a copy leaves them out", "create them at each site, if the application needs them")
 	warn(o.OtherOwners, "file", "they do not belong to "+owner+", but their copies get the owner of the top folder",
 		"give them to "+owner+", unless their owner does not matter")
 	return findings

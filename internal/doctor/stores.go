@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -118,6 +119,7 @@ func (d *doctor) list(ctx context.Context, l replication.Location) Finding {
 	switch {
 	case err == nil:
 		return passed("%s can be listed", l.Name)
+	case errors.As(err, new(*safepath.LinkError)): // no permission would help
 	case l.Dir != "" && !store.Remote(at.Store) && errors.Is(err, fs.ErrPermission):
 		return d.unreadable(err)
 	}
@@ -150,6 +152,9 @@ func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []s
 }
 
 func (d *doctor) storeFailure(l replication.Location, err error) Finding {
+	if refused, is := errors.AsType[*safepath.LinkError](err); is {
+		return failed(refused.Cause(), refused.Remedy())
+	}
 	switch {
 	case l.Dir != "" && errors.Is(err, store.ErrUnavailable) && !d.running():
 		return notTested("another node serves it, and does not answer", afterStart)

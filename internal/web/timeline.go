@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -44,7 +43,7 @@ func pointState(p recovery.Point, now time.Time) (string, policy.Severity) {
 	case p.Inexact != "":
 		return "inexact: " + p.Inexact, policy.Warning
 	case !p.Consistent():
-		return "inconsistent: " + strings.Join(p.Changed, ", ") + " changed meanwhile", policy.Warning
+		return "inconsistent: " + p.Inconsistency("meanwhile"), policy.Warning
 	case len(p.Dependencies) > 0:
 		return p.DependencyText(), policy.Warning
 	case p.Machine != nil && p.Machine.Consistency == recovery.CrashConsistent:

@@ -3,7 +3,6 @@ package appfolder
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"os/user"
@@ -11,6 +10,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -36,13 +36,14 @@ type State struct {
 	GivesAway bool   `json:"gives_away,omitempty"` // see store.CanGiveAway
 	// Withheld is a copy that still belongs to the node, although the top folder is Foreign; empty if there is none.
 	Withheld string `json:"withheld,omitempty"`
+	// Refused is the link in Path that Pharos does not follow; nil if there is none. Nothing else is known then.
+	Refused *safepath.LinkError `json:"refused,omitempty"`
 }
 
 // Omissions are the entries of a folder that a copy leaves out, or gives another owner.
 type Omissions struct {
-	Links, EmptyFolders Sample
-	Special             Sample // devices, sockets and pipes
-	OtherOwners         Sample // than that of the top folder
+	Special     Sample // devices, sockets and pipes
+	OtherOwners Sample // than that of the top folder
 }
 
 // Sample is a number of entries, with the paths of the first ones.
@@ -62,6 +63,7 @@ func (s *Sample) add(path string) {
 type inspection struct {
 	State
 	Omissions
+	top     *os.File
 	owner   int // of the top folder
 	left    int // number of entries that may still be read
 	queue   []string
@@ -72,7 +74,15 @@ type inspection struct {
 // Inspect reads at most a number of entries below a folder, the upper ones first. It skips the folders that it may not
 // read: a copy reports those. If ctx ends, the results are those until then.
 func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) {
-	path, top, err := store.TopFolder(f.Path)
+	nearest, err := store.OpenTopFolder(f.Path)
+	if refused, is := errors.AsType[*safepath.LinkError](err); is {
+		return State{Folder: f, Refused: refused}, Omissions{}, nil
+	}
+	if err != nil {
+		return State{}, Omissions{}, err
+	}
+	defer func() { _ = nearest.Close() }()
+	top, err := nearest.Stat()
 	if err != nil {
 		return State{}, Omissions{}, err
 	}
@@ -80,11 +90,15 @@ func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) 
 	in.State = State{Folder: f, Owner: userName(in.owner), Foreign: isForeign(in.owner), GivesAway: store.CanGiveAway()}
 	switch {
 	case top.Mode()&groupWrites == 0:
-	case store.HasDefaultACL(path):
+	case store.HasDefaultACL(nearest):
 		in.Group = "ACL"
 	case top.Mode()&fs.ModeSetgid != 0:
 		in.Group = groupName(top)
 	}
+	if nearest.Name() != filepath.Clean(f.Path) { // it is missing
+		in.queue = nil
+	}
+	in.top = nearest
 	for ; len(in.queue) > 0 && in.left > 0 && ctx.Err() == nil; in.queue = in.queue[1:] {
 		in.read(ctx, in.queue[0])
 	}
@@ -105,16 +119,14 @@ func (in *inspection) application() string {
 }
 
 func (in *inspection) read(ctx context.Context, folder string) {
-	f, err := os.OpenFile(filepath.Join(in.Path, folder), os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	f, err := in.open(folder)
 	if err != nil {
 		return
 	}
 	defer func() { _ = f.Close() }()
-	for first := true; err == nil && in.left > 0 && ctx.Err() == nil; first = false {
+	for err == nil && in.left > 0 && ctx.Err() == nil {
 		var entries []fs.FileInfo
-		if entries, err = f.Readdir(min(in.left, 1024)); first && errors.Is(err, io.EOF) && folder != "." {
-			in.EmptyFolders.add(folder)
-		}
+		entries, err = f.Readdir(min(in.left, 1024))
 		in.left -= len(entries)
 		for _, e := range entries {
 			in.note(filepath.Join(folder, e.Name()), e)
@@ -122,12 +134,29 @@ func (in *inspection) read(ctx context.Context, folder string) {
 	}
 }
 
+// open opens a folder below the top folder, without following a link.
+func (in *inspection) open(folder string) (*os.File, error) {
+	const flags = os.O_RDONLY | syscall.O_DIRECTORY | syscall.O_NOFOLLOW
+	parent := in.top
+	if folder != "." {
+		var err error
+		if parent, err = in.open(filepath.Dir(folder)); err != nil {
+			return nil, err
+		}
+		defer func() { _ = parent.Close() }()
+	}
+	fd, err := syscall.Openat(int(parent.Fd()), filepath.Base(folder), flags|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), folder), nil
+}
+
 func (in *inspection) note(path string, e fs.FileInfo) {
 	switch {
 	case path+"/" == store.Folder || path == "lost+found":
 		return
 	case e.Mode()&fs.ModeSymlink != 0:
-		in.Links.add(path)
 		return
 	case e.IsDir():
 		in.queue = append(in.queue, path)

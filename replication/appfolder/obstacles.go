@@ -28,6 +28,8 @@ func (all States) shareGroup(s State) bool {
 func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 	chown := func(user string) string { return fmt.Sprintf("run chown -R %s: %s on %s", user, s.Path, s.Node) }
 	switch application := all.application(s.Dataset); {
+	case s.Refused != nil:
+		return words.NewObstacle(s.Node+" has "+s.Refused.Cause(), s.Refused.Remedy()), true
 	case all.shareGroup(s):
 	case !s.Foreign && application != "" && application != s.Owner:
 		cause := fmt.Sprintf("%s on %s belongs to %s, so %s could not write to the copies in it", s.Path, s.Node, s.Owner, application)

@@ -26,7 +26,7 @@ func sortChanges(lines []string) {
 // run would delete objects from the copy that are not restored yet.
 func (r *Pass) duringRestore(ctx context.Context) (*BlockedError, error) {
 	b := r.pending()
-	if b.Overwrites+b.Deletes == 0 {
+	if b.Overwrites+b.Deletes+len(r.folders.removable) == 0 {
 		return nil, nil
 	}
 	for o, err := range r.from.Store.List(ctx, restoring, "") {

@@ -3,7 +3,9 @@ package objects
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -21,6 +23,22 @@ func trashPrefix(dataset string) string { return store.Folder + "trash/" + datas
 func (r *Pass) trashFolder() string {
 	date, _ := r.opts.Clock.Now()
 	return trashPrefix(r.opts.Dataset) + date.UTC().Format(trashTime) + "/"
+}
+
+// keepFormer copies an object to a key in a folder of the trash or of the conflicts. If the store
+// can't have that key, the object gets a short one with the end of its name.
+func keepFormer(ctx context.Context, s store.Store, o store.Object, folder, key string) error {
+	const longestKey = 1024 // bytes in S3
+	if !s.IsBucket() || len(folder+key) <= longestKey {
+		// Two runs within a second share the folder, and a file may have become a folder in between.
+		if err := s.Copy(ctx, o, folder+key); !errors.Is(err, store.ErrKey) {
+			return err
+		}
+	}
+	const longestName = 150 // bytes; some servers store objects as files
+	name := key[len(parentOf(key)):]
+	end := strings.ToValidUTF8(name[max(0, len(name)-longestName):], "")
+	return s.Copy(ctx, o, fmt.Sprintf("%s%.8x-%s", folder, sha256.Sum256([]byte(key)), end))
 }
 
 // clean removes data at the target that is no longer needed, and returns the error of the run or its own. A run that
@@ -42,14 +60,17 @@ func (r *Pass) clean(ctx context.Context, err error) error {
 }
 
 // abortUploads removes interrupted uploads, except for the newest of each object, which the next run continues.
-// It removes none while another program writes to the target: they can't be distinguished from the uploads of that program.
+// While another program writes to the target, they can't be distinguished from the uploads of that program. It then
+// removes only those of a tree that have made no progress for an hour, such as files that were copied aside.
 func (r *Pass) abortUploads(ctx context.Context) error {
-	if r.foreign != nil || r.collector.targetInUse() {
+	hasOtherWriter := r.foreign != nil || r.collector.targetInUse()
+	if hasOtherWriter && !r.to.Store.IsTree() {
 		return nil
 	}
 	uploads, err := r.to.Store.Uploads(ctx, r.to.Prefix)
 	uploads = slices.DeleteFunc(uploads, func(u store.Upload) bool {
-		return r.unfinished[u.Key].ID == u.ID
+		mayBeInUse := hasOtherWriter && time.Since(u.Started) < time.Hour // in a tree, that is the time of its last part
+		return r.unfinished[u.Key].ID == u.ID || mayBeInUse
 	})
 	if err == nil && len(uploads) > 0 {
 		err = r.opts.Confirm(ctx) // else they belong to the users of the new source

@@ -8,7 +8,7 @@ import (
 )
 
 func TestWrongClockKeepsTheTrash(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	run := func(now time.Time, trusted bool) []string {
 		t.Helper()
 		if err := pass(t, source, target, func(r *Pass) { r.opts.Clock = func() (time.Time, bool) { return now, trusted } }); err != nil {

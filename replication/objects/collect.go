@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +31,7 @@ type collector struct {
 	mu        sync.Mutex
 	collected knowledge       // the versions that back has copied
 	arrived   Kept            // their keys
+	missing   map[string]bool // the keys that back must still copy
 	deleted   map[string]bool // by baseName: the objects that were deleted at the target
 }
 
@@ -61,7 +64,8 @@ const durable = time.Minute
 // pass expects no such writes, so that the source needs no test.
 func (r *Pass) Collect(ctx context.Context, source, target Ledger, folder bool, writable func(needed bool) (Place, store.Features)) error {
 	c := &collector{source: side{Ledger: source}, target: side{Ledger: target}, start: r.progress.Started, collected: newKnowledge()}
-	c.folder, c.deleted = folder, map[string]bool{}
+	c.folder = folder
+	c.deleted, c.missing = map[string]bool{}, map[string]bool{}
 	var errs [2]error
 	c.source.knowledge, _, errs[0] = c.source.readKnowledge(ctx)
 	c.target.knowledge, _, errs[1] = c.target.readKnowledge(ctx)
@@ -83,11 +87,31 @@ func (r *Pass) Collect(ctx context.Context, source, target Ledger, folder bool, 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.collected.noteObject(versionOf(c.target.Name, key, o), o.Size)
-		if c.arrived.Count++; c.arrived.Count <= sampled {
-			c.arrived.First = append(c.arrived.First, key)
+		if !isFolder(o) {
+			c.arrived.with(key)
 		}
 	}
+	c.back.arrives = func(key string) { c.setMissing(key, false) }
 	return nil
+}
+
+// setMissing notes whether the source lacks the version of a key that a former source has.
+func (c *collector) setMissing(key string, missing bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if missing {
+		c.missing[key] = true
+	} else {
+		delete(c.missing, key)
+	}
+}
+
+// stillMissing returns Findings.Missing.
+func (c *collector) stillMissing() (list *Kept) {
+	for _, key := range slices.Sorted(maps.Keys(c.missing)) {
+		list = list.with(key)
+	}
+	return list
 }
 
 // recordUse tells each side which stores are in use. The target must know that before it gets their files: otherwise they
@@ -212,14 +236,27 @@ func (r *Pass) settle(ctx context.Context, p pair) error {
 	if r.collector.deleted[baseName(p.target)] {
 		return r.takeBack(ctx, p)
 	}
-	return r.changes.add(p)
+	return r.noteChange(p)
 }
 
 // takeBack copies an object that only the target has to the source, or notes another change for collect.
 func (r *Pass) takeBack(ctx context.Context, p pair) error {
 	c, p := r.collector, p.reversed()
+	switch {
+	case r.listsAgain(): // collect is over, so it is left to the next run
+		return nil
+	case p.isFolder() && p.missing():
+		c.back.addFolder(ctx, p.source)
+		return nil
+	case p.isFolder():
+		r.folders.noteMissing(p.target) // in case the source keeps it
+		return c.back.noteChange(p)
+	}
+	if !p.extra() {
+		c.setMissing(p.key, true)
+	}
 	if !p.missing() {
-		return c.back.changes.add(p)
+		return c.back.noteChange(p)
 	}
 	c.created.Add(1)
 	r.progress.Find(p.source, true)
@@ -235,12 +272,14 @@ func (r *Pass) collect(ctx context.Context) error {
 	}
 	back := c.back
 	back.scanned = true
-	if back.trash, back.partial = r.trash, r.partial; r.partial {
-		back.changes.dropDeletes()
+	back.trash = r.trash
+	back.partial = r.partial
+	if r.partial {
+		back.dropDeletes()
 	}
 	r.targets -= int(c.created.Load())
 	switch count := int64(back.changes.count); {
-	case count == 0:
+	case count == 0 && len(back.folders.removable) == 0:
 	case r.targets == 0 || r.tooMany(count, int64(r.sources)):
 		if err := r.each(ctx, back.changes.list, r.overrule); err != nil {
 			return err
@@ -249,11 +288,20 @@ func (r *Pass) collect(ctx context.Context) error {
 		if err := r.opts.Confirm(ctx); err != nil {
 			return err
 		}
+		back.expectChanges()
 		if err := back.apply(ctx); err != nil {
 			return err
 		}
 	}
-	return back.retry(ctx, false) // an object that fails does not stop the other direction: see finishCollector
+	// An object that fails does not stop the other direction: see finishCollector.
+	if err := back.retry(ctx, false); err != nil {
+		return err
+	}
+	for key := range back.folders.due { // their times at the source have changed
+		r.folders.note(key, altered)
+	}
+	// The folders that the source had keep their attributes: the site that serves wins.
+	return back.finishFolders(ctx, outdated, "")
 }
 
 // recordCollected adds the copies of this run to the knowledge of the source, also if the run has failed.
@@ -272,9 +320,10 @@ func (r *Pass) overrule(ctx context.Context, p pair) error {
 	if p = p.reversed(); p.missing() {
 		return r.try(ctx, p, r.copying(p))
 	}
+	r.collector.setMissing(p.key, false) // it is listed as a conflict
 	p.conflict = true
 	r.discarded.Add(1) // nothing is lost, so it does not block the run
-	return r.changes.add(p)
+	return r.noteChange(p)
 }
 
 // doWithCollector is do for a dataset that follows a service.

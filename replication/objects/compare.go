@@ -14,11 +14,15 @@ import (
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // compareContents reads both objects completely. The limit applies to the target, because most owners are in the site
 // of the source. A good copy that is open to more users than its source is unsettled, so that it is copied again.
 func (c *copier) compareContents(ctx context.Context, p pair) (difference, error) {
+	if !p.sameType() {
+		return different, nil
+	}
 	var source, target content
 	group, groupCtx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
@@ -65,6 +69,9 @@ func metadata(header, source map[string]string) map[string]string {
 
 // contentsDiffer reads both objects of a pair, which have the same size, up to their first difference.
 func (c *copier) contentsDiffer(ctx context.Context, p pair) (bool, error) {
+	if !p.sameType() {
+		return true, nil
+	}
 	source, _, err := c.from.Store.Open(ctx, c.from.Prefix+p.key, store.Range{ETag: p.source.ETag})
 	if err != nil {
 		return false, err
@@ -167,10 +174,11 @@ type Difference struct {
 }
 
 // Compare calls found for each difference, in the order of the keys, and returns the number of objects at the source.
-// With contents it reads all objects of both sides. It changes nothing.
-func Compare(ctx context.Context, source, target Place, contents bool, found func(Difference)) (int, error) {
+// With contents it reads all objects of both sides. It changes nothing, and compares no modes and times.
+func Compare(ctx context.Context, source, target Place, excluded exclude.Patterns, contents bool, found func(Difference)) (int, error) {
 	c := newCopier(source, target, true, transfer.NewLimiter(0), &transfer.Progress{})
 	c.reversed = true // perhaps
+	c.exclude = excluded
 	objects := 0
 	batch := make([]pair, 0, 64*workers)
 	flush := func() error {
@@ -178,7 +186,7 @@ func Compare(ctx context.Context, source, target Place, contents bool, found fun
 		batch = batch[:0]
 		return err
 	}
-	for p, err := range merge(source.sorted(ctx, "", ""), target.sorted(ctx, "", "")) {
+	for p, err := range merge(c.listing(ctx, source, "", "", &survey{}), c.listing(ctx, target, "", "", &survey{})) {
 		if u := unlisted(err); u != nil {
 			if err = flush(); err == nil {
 				found(Difference{Kind: "!", Key: u.Key, Error: u.Error()})
@@ -188,11 +196,12 @@ func Compare(ctx context.Context, source, target Place, contents bool, found fun
 		if err != nil {
 			return objects, err
 		}
-		if !p.extra() {
+		if !p.extra() && !p.isFolder() {
 			objects++
 		}
 		onBothSides := !p.extra() && !p.missing()
-		if !contents && onBothSides && same(p.source, p.target) {
+		hasEntries := !p.source.Entry.Empty && !p.target.Entry.Empty // they are listed in place of the folder
+		if p.isFolder() && (onBothSides || hasEntries) || !contents && onBothSides && c.alike(p) {
 			continue
 		}
 		if batch = append(batch, p); len(batch) == cap(batch) {

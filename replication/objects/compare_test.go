@@ -63,8 +63,8 @@ func TestBitRotWithoutMD5(t *testing.T) {
 		storetest.Upload(t, bucket, name, data, parts...)
 	}
 	for name, c := range map[string]struct{ source, target store.Store }{
-		"files":             {aged{storetest.OpenDir(t, root)}, server.Bucket(t, "target")},
-		"multipart objects": {bucket, storetest.OpenDir(t, t.TempDir())},
+		"files":             {aged{storetest.OpenTree(t, root)}, server.Bucket(t, "target")},
+		"multipart objects": {bucket, storetest.OpenTree(t, t.TempDir())},
 	} {
 		t.Run(name, func(t *testing.T) {
 			source, target := Place{c.source, ""}, Place{c.target, ""}
@@ -87,7 +87,7 @@ func TestBitRotWithoutMD5(t *testing.T) {
 // TestCompareContentsOfTouchedFiles gives two files new times. Only one also has a new content.
 func TestCompareContentsOfTouchedFiles(t *testing.T) {
 	root := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, root), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, root), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for name, text := range map[string]string{"touched": "old", "changed": "new"} {
 		storetest.Put(t, target.Store, name, "old")
 		path := filepath.Join(root, name)
@@ -96,7 +96,7 @@ func TestCompareContentsOfTouchedFiles(t *testing.T) {
 		}
 	}
 	var found []Difference
-	_, err := Compare(t.Context(), source, target, true, func(d Difference) { found = append(found, d) })
+	_, err := Compare(t.Context(), source, target, nil, true, func(d Difference) { found = append(found, d) })
 	if err != nil || len(found) != 1 || found[0] != (Difference{Kind: "*", Key: "changed"}) {
 		t.Errorf("found %+v, %v", found, err)
 	}

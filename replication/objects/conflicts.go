@@ -10,12 +10,12 @@ import (
 // conflictPrefix is the folder for the versions that lost against the serving site. Unlike the trash, it never expires.
 func conflictPrefix(dataset string) string { return store.Folder + "conflicts/" + dataset + "/" }
 
-// formerKey returns the key that the target of a pair gets before it is overwritten or deleted.
-func (r *Pass) formerKey(p pair) string {
+// formerFolder returns the folder that gets the target of a pair before it is overwritten or deleted.
+func (r *Pass) formerFolder(p pair) string {
 	if p.conflict {
-		return conflictPrefix(r.opts.Dataset) + strings.TrimPrefix(r.trash, trashPrefix(r.opts.Dataset)) + p.key
+		return conflictPrefix(r.opts.Dataset) + strings.TrimPrefix(r.trash, trashPrefix(r.opts.Dataset))
 	}
-	return r.trash + p.key
+	return r.trash
 }
 
 // eachConflict calls use for the conflicts in both stores. A store keeps its conflicts when it becomes the source.
@@ -55,7 +55,7 @@ func (r *Pass) listConflicts(ctx context.Context) (*Kept, error) {
 func (r *Pass) discardConflicts(ctx context.Context) error {
 	trash := r.trashFolder()
 	return r.eachConflict(ctx, func(at Ledger, o store.Object) error {
-		err := at.Store.Copy(ctx, o, trash+strings.TrimPrefix(o.Key, store.Folder))
+		err := keepFormer(ctx, at.Store, o, trash, strings.TrimPrefix(o.Key, store.Folder))
 		if err == nil {
 			err = at.Store.Delete(ctx, o.Key, o.ETag)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // sourceETag is the metadata of a copy whose own ETag cannot be that of its source.
@@ -40,6 +41,12 @@ const (
 // copier copies objects from one place to another.
 type copier struct {
 	from, to Place
+	// trees reports that both places are a store.Tree.
+	trees    bool
+	exclude  exclude.Patterns
+	folders  folders
+	marker   *marker   // nil unless a pass writes to a tree
+	settling *settling // nil unless a pass copies between trees
 	// plain reports that the ETags of the target are MD5 sums.
 	plain bool
 	// reversed reports that the source may be a copy of the target, because the direction was changed.
@@ -63,12 +70,19 @@ type copier struct {
 	mu         sync.Mutex
 	unfinished map[string]store.Upload // of failed attempts, by the key in the store
 
+	listingUploads sync.Mutex                // guards earlier
+	earlier        map[string][]store.Upload // see earlierUploads; by the key in the store
+
 	testing sync.Mutex      // held while the ETags of the source are tested
 	sums    map[string]bool // results of store.ETagsAreSums, by Object.Encryption
 }
 
 func newCopier(from, to Place, plain bool, l *transfer.Limiter, p *transfer.Progress) *copier {
 	c := &copier{from: from, to: to, plain: plain, limiter: l, progress: p, unfinished: map[string]store.Upload{}}
+	c.trees = from.Store.IsTree() && to.Store.IsTree()
+	if to.Store.IsTree() {
+		c.to.Store = observed{to.Store, c.beforeChange}
+	}
 	c.sums = map[string]bool{}
 	c.buffers.New = func() any { return new([]byte) }
 	c.large = make(chan struct{}, workers)
@@ -88,7 +102,7 @@ const settled = 2 * time.Second
 
 // same reports whether the listings prove that the target is a copy of the source.
 func same(source, target store.Object) bool {
-	if source.Size != target.Size || !target.Hashed() {
+	if source.Size != target.Size || !target.Hashed() || !newPair(source, target).sameType() {
 		return false
 	}
 	later := !source.Modified.Add(settled).After(target.Modified) && !store.InFuture(target.Modified, time.Now())
@@ -109,19 +123,21 @@ const (
 
 // compare asks a store for the ETag from which an object was copied only if the listings do not decide.
 func (c *copier) compare(ctx context.Context, p pair) (difference, error) {
-	if same(p.source, p.target) {
+	// A file with other attributes may be another one: it keeps its ctime if its folder is renamed.
+	listedSame := same(p.source, p.target)
+	if listedSame && (p.source.Hashed() || !c.attributesDiffer(p)) {
 		return equal, nil
 	}
 	// A copy is newer than its source. The time of a file can be set, so it proves nothing.
 	changed := !c.reversed && p.source.Hashed() && p.source.Modified.Add(-2*clockError).After(p.target.Modified)
-	if p.source.Size != p.target.Size || changed {
+	if p.source.Size != p.target.Size || !p.sameType() || changed {
 		return different, nil
 	}
 	copied, err := isCopy(ctx, c.to, p.target, p.source)
 	switch {
 	case err != nil:
 		return different, err
-	case copied && !p.source.Hashed():
+	case copied && !p.source.Hashed() && !listedSame:
 		return unsettled, nil
 	case copied:
 		return equal, nil
@@ -169,6 +185,9 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 		return store.Object{}, err
 	}
 	defer func() { _ = body.Close() }()
+	if !c.carries(o) {
+		return store.Object{}, fmt.Errorf("%s has become a link: %w", key, store.ErrNotFound)
+	}
 	if inParts(o) { // it has grown, or the listing did not show its encryption
 		return c.upload(ctx, key, to, condition, growing)
 	}
@@ -201,7 +220,7 @@ func (c *copier) copy(ctx context.Context, source store.Object, condition string
 	if c.plain && written.ETag != hex.EncodeToString(w.MD5) {
 		return written, fmt.Errorf("%s: the store reports the ETag %s, expected the MD5 %x", to, written.ETag, w.MD5)
 	}
-	return written, c.finish(ctx, key, o, written)
+	return written, c.finish(ctx, key, o, written, condition)
 }
 
 // fill reads the body of a small object into memory, so that it can be sent with its checksum, and again.
@@ -248,6 +267,10 @@ func (c *copier) header(to string, o store.Object, sum []byte) map[string]string
 	delete(header, sourceETag)
 	delete(header, copyMark)
 	delete(header, versionHeader)
+	delete(header, store.EntryHeader)
+	if c.trees {
+		header[store.EntryHeader] = o.Entry.Header()
+	}
 	if key := strings.TrimPrefix(to, c.to.Prefix); c.versions != "" {
 		if v := versionOf(c.versions, key, o); v.store != "" {
 			header[versionHeader] = v.String()
@@ -273,7 +296,8 @@ func (c *copier) header(to string, o store.Object, sum []byte) map[string]string
 var errOutdated = errors.New("changed while it was copied")
 
 // finish counts a copy. It returns errOutdated if the next run would not notice that a file changed after it was read.
-func (c *copier) finish(ctx context.Context, key string, read, written store.Object) error {
+func (c *copier) finish(ctx context.Context, key string, read, written store.Object, condition string) error {
+	c.settling.noteChange(read.Entry.Changed)
 	if !read.Hashed() {
 		now, err := c.from.Store.Stat(ctx, key)
 		if err != nil {
@@ -283,7 +307,11 @@ func (c *copier) finish(ctx context.Context, key string, read, written store.Obj
 			return fmt.Errorf("%s %w", key, errOutdated)
 		}
 	}
-	if c.copied.Add(1); c.arrival != nil {
+	if condition == store.Aside { // it counts when it is published
+		return nil
+	}
+	c.copied.Add(1)
+	if c.arrival != nil {
 		c.arrival(strings.TrimPrefix(key, c.from.Prefix), read)
 	}
 	return nil
@@ -318,7 +346,7 @@ func (c *copier) upload(ctx context.Context, key, to, condition string, growing 
 	}
 	switch {
 	case err == nil:
-		return written, c.finish(ctx, key, source, written)
+		return written, c.finish(ctx, key, source, written, condition)
 	case outOfDate(err), errors.Is(err, store.ErrKey), errors.Is(err, store.ErrRejected): // the upload has the header of a former version, or can't be finished
 		return store.Object{}, errors.Join(err, c.to.Store.AbortUpload(ctx, u))
 	default:
@@ -385,7 +413,7 @@ func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upl
 	delete(c.unfinished, to)
 	c.mu.Unlock()
 	if u.ID == "" && earlier {
-		all, err := c.to.Store.Uploads(ctx, to)
+		all, err := c.earlierUploads(ctx, to)
 		if err != nil {
 			return u, nil, err
 		}
@@ -406,6 +434,28 @@ func (c *copier) resume(ctx context.Context, to string, earlier bool) (store.Upl
 		c.postpone(u)
 	}
 	return u, have, err
+}
+
+// earlierUploads returns the uploads that earlier runs may have left for a key. A tree must read all
+// of its uploads for that, also the files that are aside, so it is asked once.
+func (c *copier) earlierUploads(ctx context.Context, key string) ([]store.Upload, error) {
+	if !c.to.Store.IsTree() {
+		return c.to.Store.Uploads(ctx, key)
+	}
+	c.listingUploads.Lock()
+	defer c.listingUploads.Unlock()
+	if c.earlier == nil {
+		all, err := c.to.Store.Uploads(ctx, c.to.Prefix)
+		if err != nil {
+			return nil, err
+		}
+		c.earlier = map[string][]store.Upload{}
+		for _, u := range all {
+			c.earlier[u.Key] = append(c.earlier[u.Key], u)
+		}
+	}
+	defer delete(c.earlier, key)
+	return c.earlier[key], nil
 }
 
 // part copies a part unless the target has a part of the same size. With verify, the checksums are compared too.

@@ -30,7 +30,7 @@ func (r *Pass) copying(p pair) func(ctx context.Context) error {
 // onlyTouched reports whether a source that looks changed still has the content of its target, as
 // after chown or touch. A pair that can't be read counts as changed.
 func (r *Pass) onlyTouched(ctx context.Context, p pair) bool {
-	if p.source.Size != p.target.Size || r.sumsDiffer(ctx, p) {
+	if p.source.Size != p.target.Size || !p.sameType() || r.sumsDiffer(ctx, p) {
 		return false
 	}
 	differ, err := r.contentsDiffer(ctx, p)
@@ -53,12 +53,15 @@ func (r *Pass) sumsDiffer(ctx context.Context, p pair) bool {
 }
 
 // refreshing returns the function that copies a source over a target with the same content, so that
-// later listings show no difference. It leaves a new content to the next run, which uses the trash.
+// later listings show no difference. It leaves a new content to the next listing, which uses the trash.
 func (r *Pass) refreshing(p pair) func(ctx context.Context) error {
 	return func(ctx context.Context) error {
 		now, err := r.from.Store.Stat(ctx, r.from.Prefix+p.key)
 		if err != nil || now.ETag != p.source.ETag {
 			return err
+		}
+		if r.settling != nil {
+			r.settling.refreshed.Add(1)
 		}
 		if _, err = r.copy(ctx, p.source, p.target.ETag, false); errors.Is(err, store.ErrChanged) {
 			return nil

@@ -47,14 +47,14 @@ func sixtyFiles(text string) (files []string) {
 
 func TestNewTimesAreNoAttack(t *testing.T) {
 	root := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, root), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, root), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for range 2 {
 		writeFiles(t, root, sixtyFiles("good")...)
 		if err := pass(t, source, target, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if trash := storetest.Keys(t, target.Store, store.Folder); len(trash) > 0 {
+	if trash := storetest.Keys(t, target.Store, trashPrefix("photos")); len(trash) > 0 {
 		t.Errorf("the trash has %q", trash)
 	}
 	writeFiles(t, root, sixtyFiles("evil")...)
@@ -86,7 +86,7 @@ func TestMetadata(t *testing.T) {
 // Files and folders take each other's names, between runs and during a run.
 func TestFilesBecomeFolders(t *testing.T) {
 	root := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, root), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, root), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	replace := func(name string, files ...string) {
 		if err := os.RemoveAll(filepath.Join(root, name)); err != nil {
 			t.Error(err)

@@ -27,6 +27,10 @@ type Findings struct {
 	// Arrived are the files that were written at the target while it was the source, and have reached the present source
 	// only since the change of the direction; nil if there are none.
 	Arrived *Kept `json:"arrived,omitempty"`
+	// Missing are such files that the last run found at the target, but could not bring to the source; nil if there are none.
+	Missing *Kept `json:"missing,omitempty"`
+	// Special are the sockets, pipes and devices at the source, which no copy has; nil if there are none.
+	Special *Kept `json:"special,omitempty"`
 	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
 	// have the files that were written there before. It is nil unless the dataset follows a service.
 	Collected map[string]time.Time `json:"collected,omitempty"`
@@ -39,6 +43,7 @@ const brief = 3
 func (f Findings) Brief() Findings {
 	f.Pending = f.Pending[:min(brief, len(f.Pending))]
 	f.Kept, f.Foreign, f.Conflicts, f.Arrived = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief(), f.Arrived.brief()
+	f.Missing, f.Special = f.Missing.brief(), f.Special.brief()
 	return f
 }
 

@@ -20,7 +20,7 @@ import (
 // putCopy writes an object to a target, as an earlier run would have.
 func putCopy(t *testing.T, target store.Store, key, text string) {
 	t.Helper()
-	source := storetest.OpenDir(t, t.TempDir())
+	source := storetest.OpenTree(t, t.TempDir())
 	storetest.Put(t, source, key, text)
 	if err := pass(t, Place{source, ""}, Place{target, ""}, func(r *Pass) { r.opts.Deletes = false }); err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func (s *statCounter) Stat(ctx context.Context, key string) (store.Object, error
 func TestWriteOfSameSize(t *testing.T) {
 	tier.System(t)
 	root, bucket := t.TempDir(), &statCounter{Store: storetest.StartServer(t).Bucket(t, "target")}
-	source, target := Place{aged{storetest.OpenDir(t, root)}, ""}, Place{bucket, ""}
+	source, target := Place{aged{storetest.OpenTree(t, root)}, ""}, Place{bucket, ""}
 	writeFiles(t, root, "a=one", "gone=one")
 	if err := pass(t, source, target, nil); err != nil {
 		t.Fatal(err)

@@ -3,6 +3,8 @@ package objects
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -67,11 +69,19 @@ func (r *Pass) examined(p pair) bool {
 // that, it notes the change instead.
 func (r *Pass) keep(p pair) error {
 	if r.opts.Discard {
-		if p.extra() && !r.opts.Deletes {
+		if p.extra() && !r.opts.Deletes && !p.displaced {
 			return nil
 		}
-		r.discarded.Add(1)
-		return r.changes.add(p)
+		if !p.isFolder() {
+			r.discarded.Add(1)
+		}
+		return r.noteChange(p)
+	}
+	if p.displaced { // the file that can't be copied names it
+		return nil
+	}
+	if p.isFolder() { // it has no data, and its files are named
+		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -117,14 +127,15 @@ func (r *Pass) handleExtra(ctx context.Context, p pair) error {
 		return nil // the next run lists the change
 	case err != nil:
 		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleExtra(ctx, p) }})
+	case rel == newer && p.displaced: // the pair is also handled without that mark
 	case rel == newer:
 		return r.takeBack(ctx, p)
 	case foreign:
 		return r.keep(p)
-	case r.opts.Deletes && r.collector.targetInUse():
+	case r.opts.Deletes && r.collector.targetInUse() && !r.listsAgain():
 		return r.collector.doubtful.add(p)
-	case r.opts.Deletes:
-		return r.changes.add(p)
+	case r.opts.Deletes, p.displaced:
+		return r.noteChange(p)
 	}
 	return nil
 }
@@ -136,12 +147,21 @@ func (r *Pass) handleMissing(ctx context.Context, p pair) error {
 		return r.fail(ctx, p.key, attempt{err: err, compares: true, again: func(ctx context.Context) error { return r.handleMissing(ctx, p) }})
 	case rel == newer:
 		return r.takeBack(ctx, p)
+	case p.isFolder():
+		r.addFolder(ctx, p.source)
+		return nil
 	}
 	return r.try(ctx, p, r.copying(p))
 }
 
-// warning returns the remark about a complete run, or "".
+// warning returns the remarks about a complete run, or "".
 func (r *Pass) warning() string {
+	remarks := []string{r.keptRemark(), r.settling.remark(), r.source.omission()}
+	return strings.Join(slices.DeleteFunc(remarks, func(text string) bool { return text == "" }), "; ")
+}
+
+// keptRemark returns the remark about the objects that a complete run has not changed, or "".
+func (r *Pass) keptRemark() string {
 	switch {
 	case r.foreign != nil:
 		return fmt.Sprintf("kept objects that another program wrote to the target: %d", r.foreign.Count)
@@ -167,6 +187,12 @@ func (r *Pass) Finish(s *Findings, err error) {
 	}
 	if r.collector != nil {
 		s.Arrived = s.Arrived.plus(r.collector.arrived)
+	}
+	if r.collector != nil && (r.scanned || len(r.collector.missing) > 0) {
+		s.Missing = r.collector.stillMissing()
+	}
+	if r.scanned {
+		s.Special = r.source.special
 	}
 	if err != nil {
 		return

@@ -79,7 +79,7 @@ func TestDifficultKeys(t *testing.T) {
 	} {
 		storetest.Put(t, source.Store, source.Prefix+key, "content of "+key)
 	}
-	for name, s := range map[string]store.Store{"dir": storetest.OpenDir(t, t.TempDir()), "s3": server.Bucket(t, "target")} {
+	for name, s := range map[string]store.Store{"dir": storetest.OpenTree(t, t.TempDir()), "s3": server.Bucket(t, "target")} {
 		t.Run(name, func(t *testing.T) {
 			target, back := Place{s, "copy/"}, Place{exact{storetest.OpenDir(t, t.TempDir())}, "back/"}
 			failed := &Failed{}

@@ -84,11 +84,11 @@ func (k knowledge) noteCopies(ctx context.Context, at Place, name string, since 
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
 	young := 0
-	for o, err := range at.List(ctx, "") {
+	for o, err := range at.entries(ctx, "") {
 		if err != nil && unlisted(err) == nil {
 			return cmp.Or(pool.Wait(), err)
 		}
-		if err != nil || !o.Hashed() || o.Modified.Add(uploadTime(o.Size)).Before(since) {
+		if err != nil || o.Key == "" || !o.Hashed() || o.Modified.Add(uploadTime(o.Size)).Before(since) {
 			continue
 		}
 		if young++; young > mostRecent {

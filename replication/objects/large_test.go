@@ -23,7 +23,7 @@ func TestLargeObjects(t *testing.T) {
 	tier.System(t)
 	server := storetest.StartServer(t)
 	source, target := Place{server.Bucket(t, "source"), ""}, Place{server.Bucket(t, "target"), "copy/"}
-	back := Place{storetest.OpenDir(t, t.TempDir()), ""}
+	back := Place{storetest.OpenTree(t, t.TempDir()), ""}
 	data := make([]byte, 13<<20)
 	for i := range data {
 		data[i] = byte(i * i >> 7)
@@ -108,7 +108,7 @@ func (c *counted) sorted() []int {
 
 // TestFailures has a part that always fails in the first run, and an object that can never be copied.
 func TestFailures(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	storetest.Upload(t, source.Store, "big", make([]byte, 13<<20), 5<<20, 5<<20, 3<<20)
 	storetest.Put(t, source.Store, "x", "a file")
 	putCopy(t, target.Store, "x/y", "a folder of the same name")
@@ -141,7 +141,7 @@ func TestFailures(t *testing.T) {
 				t.Errorf("%+v: uploads left behind: %+v, %v", want, left, err)
 			}
 		}
-		if keys := storetest.Keys(t, target.Store, store.Folder); len(keys) > 0 {
+		if keys := storetest.Keys(t, target.Store, trashPrefix("photos")); len(keys) > 0 {
 			t.Errorf("the expired trash has %q", keys)
 		}
 	})
@@ -149,7 +149,7 @@ func TestFailures(t *testing.T) {
 
 // TestLostAnswer breaks the connection after the last request of an upload has succeeded. Nothing is sent again.
 func TestLostAnswer(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, &counted{Store: storetest.OpenDir(t, t.TempDir()), lose: true}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, &counted{Store: storetest.OpenTree(t, t.TempDir()), lose: true}
 	storetest.Upload(t, source.Store, "big", make([]byte, 13<<20), 5<<20, 5<<20, 3<<20)
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
 		if err := pass(t, source, Place{target, ""}, nil); err != nil {

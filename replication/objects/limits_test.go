@@ -31,7 +31,7 @@ func behind(t *testing.T, server *storetest.Server, word string, refuse func(*ht
 func TestRulesOfAWS(t *testing.T) {
 	tier.System(t)
 	server := storetest.StartServer(t)
-	source, large := Place{storetest.OpenDir(t, t.TempDir()), ""}, bytes.Repeat([]byte("large"), 4<<20)
+	source, large := Place{storetest.OpenTree(t, t.TempDir()), ""}, bytes.Repeat([]byte("large"), 4<<20)
 	storetest.Upload(t, source.Store, "large", large, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20, 2<<20) // too small for S3
 	isPart := func(r *http.Request) bool { return r.Method == http.MethodPut && r.URL.Query().Has("partNumber") }
 	t.Run("default retention", func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestRulesOfAWS(t *testing.T) {
 			return 0, ""
 		})
 		storetest.Put(t, archive.Store, "old", "text")
-		if err := pass(t, archive, Place{storetest.OpenDir(t, t.TempDir()), ""}, nil); err == nil || !strings.Contains(err.Error(), "read old: the object is in an archive class") {
+		if err := pass(t, archive, Place{storetest.OpenTree(t, t.TempDir()), ""}, nil); err == nil || !strings.Contains(err.Error(), "read old: the object is in an archive class") {
 			t.Errorf("found %v", err)
 		}
 	})
@@ -79,7 +79,7 @@ func TestRulesOfAWS(t *testing.T) {
 func TestOverloadedTarget(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
-	server, source := storetest.StartServer(t), Place{storetest.OpenDir(t, t.TempDir()), ""}
+	server, source := storetest.StartServer(t), Place{storetest.OpenTree(t, t.TempDir()), ""}
 	const count = 30
 	for i := range count {
 		storetest.Put(t, source.Store, strconv.Itoa(i), strings.Repeat("x", i<<12))

@@ -20,14 +20,28 @@ type Place struct {
 
 func (p Place) String() string { return strings.TrimSuffix(p.Store.String(), "/") + "/" + p.Prefix }
 
-// List returns the objects of the place in the order of its store. Their keys are relative to it. Empty objects whose keys end with "/" are
-// skipped: S3 tools create them to display empty folders.
+// List returns the files and links of the place in the order of its store. Their keys are relative to it.
 func (p Place) List(ctx context.Context, below string) iter.Seq2[store.Object, error] {
+	return func(yield func(store.Object, error) bool) {
+		for o, err := range p.entries(ctx, below) {
+			if hasVanished(err) || isFolder(o) || o.Entry.IsSpecial() {
+				continue
+			}
+			if !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+// entries is List with all that a store.Tree lists. The folder of the place has the empty key. In a bucket, empty objects
+// whose keys end with "/" are skipped: S3 tools create them to display empty folders.
+func (p Place) entries(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
 				o.Key = strings.TrimPrefix(o.Key, p.Prefix)
-				if o.Size == 0 && (o.Key == "" || strings.HasSuffix(o.Key, "/")) {
+				if o.Size == 0 && !isFolder(o) && (o.Key == "" || strings.HasSuffix(o.Key, "/")) {
 					continue
 				}
 			}
@@ -42,15 +56,18 @@ func (p Place) List(ctx context.Context, below string) iter.Seq2[store.Object, e
 	}
 }
 
-// sorted is List in the byte order of the keys. A large listing of a bucket waits in files in spoolDir.
+// hasVanished reports whether an error of a listing stands for an entry that was deleted or renamed meanwhile.
+func hasVanished(err error) bool { return unlisted(err) != nil && errors.Is(err, store.ErrNotFound) }
+
+// sorted is entries in the byte order of the keys. A large listing of a bucket waits in files in spoolDir.
 func (p Place) sorted(ctx context.Context, below, spoolDir string) iter.Seq2[store.Object, error] {
 	if p.Store.IsBucket() {
-		return sortListing(p.List(ctx, below), spoolDir, sortedAtOnce)
+		return sortListing(p.entries(ctx, below), spoolDir, sortedAtOnce)
 	}
 	return func(yield func(store.Object, error) bool) {
 		last := ""
-		for o, err := range p.List(ctx, below) {
-			if err == nil && last >= o.Key { // the merge would treat other objects as deleted
+		for o, err := range p.entries(ctx, below) {
+			if err == nil && last != "" && last >= o.Key { // the merge would treat other objects as deleted
 				yield(o, fmt.Errorf("%s: lists %q after %q, expected the byte order of the keys", p, o.Key, last))
 				return
 			}
@@ -83,6 +100,7 @@ type pair struct {
 	source, target store.Object
 	compared       bool // the contents, because the listings show no difference. Only a full run finds such a fault
 	conflict       bool // both sides have changed, and the target is kept as a conflict
+	displaced      bool // only the target has the key, and the source has an entry of another type with its name
 }
 
 func newPair(source, target store.Object) pair {
@@ -147,7 +165,7 @@ func merge(source, target iter.Seq2[store.Object, error]) iter.Seq2[pair, error]
 // remote reports whether another node serves the place.
 func (p Place) remote() bool {
 	if wrapper, is := p.Store.(interface{ Unwrap() store.Store }); is {
-		return store.Remote(wrapper.Unwrap())
+		return Place{Store: wrapper.Unwrap()}.remote()
 	}
 	return store.Remote(p.Store)
 }

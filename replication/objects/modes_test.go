@@ -16,7 +16,7 @@ import (
 
 func TestTrashIsPrivate(t *testing.T) {
 	from, to := storetest.FolderWith(t, map[string]fs.FileMode{"private/": 0o700, "private/note": 0o644, "stays": 0o644}), storetest.FolderWith(t, nil)
-	source, target := Place{storetest.OpenDir(t, from), ""}, Place{storetest.OpenDir(t, to), ""}
+	source, target := Place{storetest.OpenTree(t, from), ""}, Place{storetest.OpenTree(t, to), ""}
 	if err := errors.Join(pass(t, source, target, nil), os.Remove(filepath.Join(from, "private/note")), pass(t, source, target, nil)); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestTrashIsPrivate(t *testing.T) {
 // A change of a folder, or of a file that Pharos wrote, changes no ETag.
 func TestFullRunFollowsStricterModes(t *testing.T) {
 	from, to := storetest.FolderWith(t, nil), storetest.FolderWith(t, nil)
-	source, target := Place{storetest.OpenDir(t, from), ""}, Place{storetest.OpenDir(t, to), ""}
+	source, target := Place{storetest.OpenTree(t, from), ""}, Place{storetest.OpenTree(t, to), ""}
 	for _, key := range []string{"key", "folder/note", "page"} {
 		w := store.Write{Key: key, Body: strings.NewReader(""), Header: map[string]string{store.ModeHeader: "755:-1 644:-1"}}
 		if _, err := source.Store.Put(t.Context(), w); err != nil {
@@ -47,7 +47,7 @@ func TestFullRunFollowsStricterModes(t *testing.T) {
 		os.Chmod(filepath.Join(from, "key"), 0o600), os.Chmod(filepath.Join(from, "folder"), 0o700),
 		pass(t, source, target, func(r *Pass) { r.opts.Full = true }),
 	)
-	want := map[string]fs.FileMode{"key": 0o600, "folder/": 0o755, "folder/note": 0o600, "page": 0o644}
+	want := map[string]fs.FileMode{"key": 0o600, "folder/": 0o700, "folder/note": 0o644, "page": 0o644}
 	if diff := cmp.Diff(want, storetest.ModesIn(t, to)); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}

@@ -45,7 +45,7 @@ func (s silent) List(ctx context.Context, prefix, after string) iter.Seq2[store.
 // run with failed objects is complete and reports that the source may be damaged. If the source still answers other requests,
 // only the objects have failed.
 func TestOutageDuringFullRun(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	storetest.Put(t, source.Store, "a", "good")
 	if err := pass(t, source, target, nil); err != nil {
 		t.Fatal(err)
@@ -72,6 +72,8 @@ type endless struct {
 	opened func()
 }
 
+func (endless) IsTree() bool { return false }
+
 func (e endless) Open(context.Context, string, store.Range) (io.ReadCloser, store.Object, error) {
 	e.opened()
 	return io.NopCloser(rand.Reader), store.Object{}, nil
@@ -90,7 +92,7 @@ func TestInterruptedComparison(t *testing.T) {
 // incremental run does not find, but not the new object.
 func TestUnrepairedCopy(t *testing.T) {
 	dir := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, dir), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, dir), ""}
 	storetest.Put(t, source.Store, "a", "good")
 	if err := pass(t, source, target, nil); err != nil {
 		t.Fatal(err)
@@ -116,7 +118,7 @@ func TestDestroyedSource(t *testing.T) {
 			if err := os.Mkdir(root, 0o755); err != nil {
 				t.Fatal(err)
 			}
-			source := Place{storetest.OpenDir(t, root), ""}
+			source := Place{storetest.OpenTree(t, root), ""}
 			for i := range 60 { // more than are copied at the same time
 				storetest.Put(t, source.Store, fmt.Sprint(i), "x")
 			}
@@ -128,7 +130,7 @@ func TestDestroyedSource(t *testing.T) {
 					_ = os.Mkdir(root, 0o755)
 				}
 			})
-			target := broken{Store: storetest.OpenDir(t, t.TempDir()), fail: func() bool {
+			target := broken{Store: storetest.OpenTree(t, t.TempDir()), fail: func() bool {
 				destroy()
 				return false
 			}}

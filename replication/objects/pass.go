@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // Options describe a pass.
@@ -25,11 +26,12 @@ type Options struct {
 	Target   string         // name of the store of To
 	Features store.Features // of that store
 
-	Deletes   bool          // propagate deletes
-	MaxChange float64       // share of the target that the pass may overwrite or delete
-	Trash     time.Duration // how long overwritten and deleted objects are kept
-	Accept    bool          // apply the changes that would block the pass
-	Discard   bool          // also overwrite and delete the objects that would be kept
+	Exclude   exclude.Patterns // neither copied nor deleted. A store.Tree must have the same
+	Deletes   bool             // propagate deletes
+	MaxChange float64          // share of the target that the pass may overwrite or delete
+	Trash     time.Duration    // how long overwritten and deleted objects are kept
+	Accept    bool             // apply the changes that would block the pass
+	Discard   bool             // also overwrite and delete the objects that would be kept
 
 	// Since is the time of the last change of the direction, and Diverged the time from which
 	// programs wrote to both sides before that change. Each is zero if that never happened.
@@ -37,6 +39,11 @@ type Options struct {
 	// Confirm must return an error if the direction was changed after the pass began. It is called
 	// between the listings and the first overwrite or delete.
 	Confirm func(context.Context) error
+	// MayWait reports whether the pass may go on waiting for a backup that holds the target: see MarkerKey.
+	// It is called again and again. If it is nil, the pass never waits.
+	MayWait func() bool
+	// Waiting is called when that wait begins and ends. It may be nil.
+	Waiting func(waits bool)
 
 	Full      bool      // also verify the contents
 	Remainder Remainder // of the full run when this pass begins
@@ -58,7 +65,8 @@ type Result struct {
 	Warning string // about a complete pass, or ""
 	// Unverified are the objects that the full run could not compare or repair until now, or nil.
 	Unverified *Failed
-	Remainder  *Remainder // nil unless the full run has not reached the end of the dataset
+	Remainder  *Remainder    // nil unless the full run has not reached the end of the dataset
+	Waited     time.Duration // for backups of the target
 }
 
 // Pass copies the objects of a source to a target once. Call Collect if the dataset follows a
@@ -73,7 +81,11 @@ type Pass struct {
 	collector  *collector // nil unless the dataset follows a service
 	lost       *Kept      // see Findings.Conflicts
 
-	sources, targets int  // objects in the listings
+	source, target survey           // of the first listings
+	obstructed     *spool           // new objects whose place is taken until the deletes; nil after those
+	arrives        func(key string) // is called for each object that needs no further attempt; may be nil
+
+	sources, targets int  // files and links in the listings
 	partial          bool // the listings lack objects, so nothing may be deleted
 	scanned          bool // all objects of the listings were compared
 	changes          *changes
@@ -121,7 +133,12 @@ const (
 
 // NewPass returns a pass. It sends no request.
 func NewPass(o Options) *Pass {
-	return &Pass{copier: newCopier(o.From, o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
+	r := &Pass{copier: newCopier(o.From, o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
+	r.exclude = o.Exclude
+	if o.To.Store.IsTree() {
+		r.marker = &marker{store: o.To.Store, dataset: o.Dataset, target: o.Target, mayWait: o.MayWait, waiting: o.Waiting}
+	}
+	return r
 }
 
 // Run returns nil if everything that was at the source when the pass began is at the target. The
@@ -132,7 +149,10 @@ func (r *Pass) Run(ctx context.Context) (_ Result, err error) {
 	} else {
 		err = r.do(ctx)
 	}
-	return Result{Objects: r.sources, Copied: r.copied.Load(), Warning: r.warning(), Unverified: r.unverified, Remainder: r.remainder()}, err
+	return Result{
+		Objects: r.sources, Copied: r.copied.Load(), Warning: r.warning(),
+		Unverified: r.unverified, Remainder: r.remainder(), Waited: r.marker.hasWaited(),
+	}, err
 }
 
 // do returns nil if everything that was at the source when it began is at the target.
@@ -141,6 +161,7 @@ func (r *Pass) do(ctx context.Context) error {
 		return err
 	}
 	blocked, err := r.transfer(ctx)
+	r.marker.end(ctx, blocked == nil && err == nil && r.conflicts == 0 && !r.settling.unsettled())
 	switch {
 	case blocked == nil:
 		return cmp.Or(r.clean(ctx, err), r.conflict())
@@ -156,45 +177,28 @@ func (r *Pass) transfer(ctx context.Context) (*BlockedError, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer pending.close()
 	r.changes = &changes{spool: pending}
-	r.failed = map[string]attempt{}
-	defer r.noteUnverified()
-	if err = r.each(ctx, r.scan, r.handle); err == nil {
-		r.until = time.Time{} // else the next run would begin with the objects that failed
-		if err = r.retry(ctx, true); err == nil {
-			err = r.outage(ctx)
-		}
+	defer func() { r.changes.close() }() // later listings can replace them
+	if r.obstructed, err = newSpool(r.opts.SpoolDir); err != nil {
+		return nil, err
 	}
+	defer r.obstructed.close()
+	endSettling, err := r.beginSettling()
 	if err != nil {
 		return nil, err
 	}
-	r.scanned = true
-	r.replaceUnreadable()
-	r.trash = r.trashFolder()
-	if r.collector != nil {
-		if err := r.collect(ctx); err != nil {
-			return nil, err
-		}
+	defer endSettling(ctx)
+	r.failed = map[string]attempt{}
+	defer r.noteUnverified()
+
+	if err := r.copyNew(ctx); err != nil {
+		return nil, err
 	}
-	if r.partial {
-		r.changes.dropDeletes()
+	blocked, err := r.changeFormer(ctx)
+	if err != nil {
+		return nil, err
 	}
-	blocked := r.blockReason()
-	if blocked == nil && !r.opts.Accept {
-		if blocked, err = r.duringRestore(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if blocked == nil && r.changes.count > 0 {
-		if err := r.opts.Confirm(ctx); err != nil {
-			return nil, err
-		}
-		if err := r.apply(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if err := cmp.Or(r.retry(ctx, false), r.failure()); err != nil {
+	if err := cmp.Or(r.copyRest(ctx), r.failure()); err != nil {
 		if ctx.Err() == nil {
 			_ = r.to.Store.Sync(ctx) // for the other objects; the first error names the cause
 		}
@@ -202,6 +206,89 @@ func (r *Pass) transfer(ctx context.Context) (*BlockedError, error) {
 	}
 	return blocked, cmp.Or(r.checkSource(ctx), r.to.Store.Sync(ctx))
 }
+
+// copyNew lists both sides, copies the new objects, and notes the other changes.
+func (r *Pass) copyNew(ctx context.Context) error {
+	if err := r.each(ctx, r.scan, r.handle); err != nil {
+		return err
+	}
+	r.until = time.Time{} // else the next run would begin with the objects that failed
+	if err := r.retry(ctx, true); err != nil {
+		return err
+	}
+	if err := r.outage(ctx); err != nil {
+		return err
+	}
+	r.scanned = true
+	r.replaceUnreadable()
+	r.trash = r.trashFolder()
+	if r.trees && !r.target.top.Entry.HasTimeOf(r.source.top.Entry) {
+		r.folders.note("", altered)
+	}
+	if r.collector != nil {
+		return r.collect(ctx)
+	}
+	return nil
+}
+
+// changeFormer overwrites and deletes. If it must not, it returns the reason.
+func (r *Pass) changeFormer(ctx context.Context) (*BlockedError, error) {
+	blocked, err := r.checkChanges(ctx)
+	if blocked != nil || err != nil {
+		return blocked, err
+	}
+	r.expectChanges()
+	if r.settling != nil {
+		if err := r.settleChanges(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if r.listsAgain() { // the damage may have begun during the run
+		if blocked, err := r.checkChanges(ctx); blocked != nil || err != nil {
+			return blocked, err
+		}
+	}
+	if r.changes.count+len(r.folders.removable) == 0 {
+		return nil, nil
+	}
+	if err := r.opts.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return nil, r.apply(ctx)
+}
+
+// checkChanges returns the reason not to apply the changes that were noted, or nil.
+func (r *Pass) checkChanges(ctx context.Context) (*BlockedError, error) {
+	if r.partial {
+		r.dropDeletes()
+	}
+	if blocked := r.blockReason(); blocked != nil || r.opts.Accept {
+		return blocked, nil
+	}
+	return r.duringRestore(ctx)
+}
+
+// dropDeletes keeps all entries at the target, because the listings lack some.
+func (r *Pass) dropDeletes() {
+	r.changes.dropDeletes()
+	clear(r.folders.removable)
+}
+
+// copyRest copies the new objects that had to wait for a delete or have failed, and then finishes the folders.
+func (r *Pass) copyRest(ctx context.Context) error {
+	obstructed := r.obstructed
+	r.obstructed = nil
+	err := r.each(ctx, obstructed.list, func(ctx context.Context, p pair) error { return r.try(ctx, p, r.copying(p)) })
+	if err == nil {
+		err = r.retry(ctx, false)
+	}
+	if err != nil {
+		return err
+	}
+	return r.finishFolders(ctx, altered, "")
+}
+
+var errBecameEmpty = errors.New("the source became empty while it was copied")
 
 // checkSource returns an error if objects vanished while they were copied, and none are left: they were not deleted, but
 // the source was destroyed or unmounted.
@@ -212,7 +299,7 @@ func (r *Pass) checkSource(ctx context.Context) error {
 	for _, err := range r.from.List(ctx, "") {
 		return err
 	}
-	return errors.New("the source became empty while it was copied")
+	return errBecameEmpty
 }
 
 // each calls handle for the pairs of a listing, several at the same time. Pairs for which no worker is free wait in a
@@ -254,7 +341,7 @@ func (r *Pass) each(ctx context.Context, list func(context.Context) iter.Seq2[pa
 // pairs lists both sides. Objects that a listing leaves out count as failed.
 func (r *Pass) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
-		for p, err := range merge(r.from.sorted(ctx, below, r.opts.SpoolDir), r.targetListing(ctx, below)) {
+		for p, err := range merge(r.listing(ctx, r.from, below, r.opts.SpoolDir, &r.source), r.targetListing(ctx, below)) {
 			if u := unlisted(err); u != nil {
 				r.partial = true
 				if err = r.fail(ctx, u.Key, attempt{err: u}); err == nil {
@@ -271,7 +358,7 @@ func (r *Pass) pairs(ctx context.Context, below string) iter.Seq2[pair, error] {
 // targetListing lists the target. If a file or link has the name of its folder, a restore finds it empty.
 func (r *Pass) targetListing(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
-		for o, err := range r.to.sorted(ctx, below, r.opts.SpoolDir) {
+		for o, err := range r.listing(ctx, r.to, below, r.opts.SpoolDir, &r.target) {
 			if r.restores && errors.Is(err, store.ErrInTheWay) || !yield(o, err) {
 				return
 			}
@@ -283,18 +370,27 @@ func (r *Pass) targetListing(ctx context.Context, below string) iter.Seq2[store.
 func (r *Pass) scan(ctx context.Context) iter.Seq2[pair, error] {
 	return func(yield func(pair, error) bool) {
 		comparing := 0 // objects
+		var twins twins
 		for p, err := range r.pairs(ctx, "") {
 			if err != nil {
 				yield(p, err)
 				return
 			}
-			if !p.extra() {
-				r.sources++
-			}
-			if !p.missing() {
-				r.targets++
+			// Even if deletes are kept, an entry of another type takes the place of a copy.
+			if former, found := twins.displaced(p); found && !r.opts.Deletes && !yield(former, nil) {
+				return
 			}
 			onBothSides := !p.extra() && !p.missing()
+			if p.isFolder() && onBothSides {
+				r.compareFolders(ctx, p)
+				continue
+			}
+			if !p.extra() && !p.isFolder() {
+				r.sources++
+			}
+			if !p.missing() && !p.isFolder() {
+				r.targets++
+			}
 			verifies := onBothSides && r.verifies(p.key) && !r.postpone(p.key, comparing)
 			if verifies {
 				comparing++
@@ -302,10 +398,10 @@ func (r *Pass) scan(ctx context.Context) iter.Seq2[pair, error] {
 			switch {
 			case p.extra() && !r.opts.Deletes && r.examined(p):
 				continue
-			case p.extra():
+			case p.extra(), p.isFolder():
 			case verifies || p.missing():
 				r.progress.Find(p.source, true)
-			case !same(p.source, p.target) || r.recent(p):
+			case !r.alike(p) || r.recent(p):
 				r.progress.Find(p.source, false)
 			default:
 				continue
@@ -349,9 +445,13 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 		failed.again = nil
 		return r.fail(ctx, p.key, failed)
 	case outOfDate(err):
-		d = equal // when it was listed; the next run copies the change
+		r.progress.DoneObjects.Add(1)
+		return nil // it was equal when it was listed; the next listing has the change
 	case err != nil:
 		return r.fail(ctx, p.key, failed)
+	}
+	if d == unsettled && r.trees { // a new content must not be published before the files that it may name
+		return r.try(ctx, p, r.refreshing(p))
 	}
 	if d == unsettled {
 		return r.try(ctx, p, r.copying(p))
@@ -359,16 +459,19 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if d == different && !p.compared && !foreign && rel != newer && rel != concurrent && r.onlyTouched(ctx, p) {
 		return r.try(ctx, p, r.refreshing(p))
 	}
-	r.progress.DoneObjects.Add(1)
 	if p.compared {
 		r.compared.Add(1)
 	}
+	if d == equal && r.attributesDiffer(p) {
+		return r.try(ctx, p, r.updating(p))
+	}
+	r.progress.DoneObjects.Add(1)
 	if d == equal {
 		return nil
 	}
 	if d == otherMetadata { // the trash gets the former metadata, but it is no sign of an attack
 		r.discarded.Add(1)
-		return r.changes.add(p)
+		return r.noteChange(p)
 	}
 	if rel == newer {
 		return r.takeBack(ctx, p)
@@ -379,8 +482,24 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if p.compared {
 		r.differing.Add(1)
 	}
-	return r.changes.add(p)
+	return r.noteChange(p)
 }
+
+// noteChange notes an overwrite or a delete for apply.
+func (r *Pass) noteChange(p pair) error {
+	switch {
+	case p.isFolder():
+		r.folders.allowRemoval(p.key, p.target.Entry.Empty)
+	case r.listsAgain():
+		r.settling.revise(p.key, &p)
+	default:
+		return r.changes.add(p)
+	}
+	return nil
+}
+
+// listsAgain reports whether the pass is past its first listing of the source.
+func (r *Pass) listsAgain() bool { return r.settling != nil && r.settling.listings > 0 }
 
 // replaceUnreadable lets the next attempts replace the copies that can't be read.
 func (r *Pass) replaceUnreadable() {
@@ -429,16 +548,27 @@ func (r *Pass) try(ctx context.Context, p pair, copyObject func(ctx context.Cont
 		err = r.arrived(ctx, p.key, err)
 	}
 	if err == nil {
-		r.progress.DoneObjects.Add(1)
+		r.noteDone(p)
 		return nil
+	}
+	if errors.Is(err, store.ErrInTheWay) && p.missing() && r.obstructed != nil { // a folder has replaced a file, or the reverse
+		return r.obstructed.add(p)
 	}
 	return r.fail(ctx, p.key, attempt{err: err, unverified: p.compared, again: func(ctx context.Context) error {
 		if r.opts.Full || errors.Is(err, errOutdated) || r.arrived(ctx, p.key, err) != nil { // a damaged copy looks as if it had arrived
 			return r.try(ctx, p, copyObject)
 		}
-		r.progress.DoneObjects.Add(1)
+		r.noteDone(p)
 		return nil
 	}})
+}
+
+// noteDone counts an object that needs no further attempt.
+func (r *Pass) noteDone(p pair) {
+	r.progress.DoneObjects.Add(1)
+	if r.arrives != nil {
+		r.arrives(p.key)
+	}
 }
 
 // fail notes an object, for another attempt if that may help. It returns an error if the run must end.
@@ -453,7 +583,7 @@ func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	defer r.mu.Unlock()
 	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrRejected) || errors.Is(a.err, store.ErrCredentials) && !a.compares
 	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
-		refused = false // a folder has replaced a file, or the reverse, and the deletes are not applied yet
+		refused = false // the deletes of a collector are not applied yet
 	}
 	if a.again == nil || refused {
 		if r.allRejected != nil {
@@ -475,20 +605,35 @@ func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	return nil
 }
 
-// apply overwrites and deletes. The former objects go to the trash.
-func (r *Pass) apply(ctx context.Context) error {
+// expectChanges adds the changes that were noted to the backlog.
+func (r *Pass) expectChanges() {
 	r.progress.Objects.Add(int64(r.changes.count))
 	r.progress.Bytes.Add(r.changes.bytes)
+}
+
+// apply overwrites, and then deletes: the new version of a file may no longer name a deleted one. The former
+// objects go to the trash.
+func (r *Pass) apply(ctx context.Context) error {
+	err := r.applySome(ctx, func(p pair) bool { return !p.extra() })
+	if err != nil || r.partial { // its deletes were dropped
+		return err
+	}
+	if err := r.applySome(ctx, pair.extra); err != nil {
+		return err
+	}
+	return r.removeFolders(ctx)
+}
+
+func (r *Pass) applySome(ctx context.Context, selected func(pair) bool) error {
 	pool, poolCtx := supervise.WithContext(ctx)
 	pool.SetLimit(r.workers())
 	for p, err := range r.changes.all() {
 		if err != nil {
 			return errors.Join(err, pool.Wait())
 		}
-		if p.extra() && r.partial { // dropped
-			continue
+		if selected(p) {
+			pool.Go(func() error { return r.try(poolCtx, p, r.replace(p, false)) })
 		}
-		pool.Go(func() error { return r.try(poolCtx, p, r.replace(p, false)) })
 	}
 	return pool.Wait()
 }
@@ -497,23 +642,26 @@ func (r *Pass) apply(ctx context.Context) error {
 func (r *Pass) replace(p pair, unreadable bool) func(ctx context.Context) error {
 	former := p.target
 	former.Key = r.to.Prefix + p.key
-	saved, copyObject := r.opts.Features.Versioning && !p.conflict, r.copying(p)
+	saved, publish := r.opts.Features.Versioning && !p.conflict, r.publishing(p)
 	return func(ctx context.Context) error {
 		if !saved { // a second time it could replace the former object in the trash by its successor
-			err := r.to.Store.Copy(ctx, former, r.formerKey(p))
+			err := keepFormer(ctx, r.to.Store, former, r.formerFolder(p), p.key)
 			if err != nil && !unreadable {
 				return err
 			}
 			saved = err == nil
 		}
-		if p.extra() {
-			err := r.to.Store.Delete(ctx, former.Key, former.ETag)
-			if err == nil {
-				r.copied.Add(1)
-			}
+		if !p.extra() {
+			return publish(ctx)
+		}
+		if err := r.to.Store.Delete(ctx, former.Key, former.ETag); err != nil {
 			return err
 		}
-		return copyObject(ctx)
+		r.copied.Add(1)
+		if r.to.Store.IsTree() {
+			r.folders.noteDeleted(p.key)
+		}
+		return nil
 	}
 }
 
@@ -563,7 +711,7 @@ func (r *Pass) retry(ctx context.Context, comparisons bool) error {
 // although its answer was lost, or the object may have been deleted at the source. A restore has lost such an object.
 func (r *Pass) arrived(ctx context.Context, key string, cause error) error {
 	source, err := r.from.Store.Stat(ctx, r.from.Prefix+key)
-	gone := errors.Is(err, store.ErrNotFound)
+	gone := errors.Is(err, store.ErrNotFound) || err == nil && !r.carries(source)
 	if err != nil && !gone {
 		return err
 	}
@@ -571,13 +719,14 @@ func (r *Pass) arrived(ctx context.Context, key string, cause error) error {
 	notFound := errors.Is(err, store.ErrNotFound) || errors.Is(cause, store.ErrNotFound)
 	if gone && !r.restores && notFound {
 		r.vanished.Store(true)
+		r.settling.noteMissed()
 		return nil
 	}
 	if err != nil || gone {
 		return cause
 	}
 	source.Key, target.Key = key, key
-	if d, err := r.compare(ctx, newPair(source, target)); err != nil || d == equal {
+	if d, err := r.compare(ctx, newPair(source, target)); err != nil || d == equal || d == unsettled {
 		return err
 	}
 	return cause

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func each(t *testing.T, test func(t *testing.T, source, target Place)) {
 	server := storetest.StartServer(t)
 	stores := map[string]func(t *testing.T, name string) store.Store{
-		"dir": func(t *testing.T, _ string) store.Store { return storetest.OpenDir(t, t.TempDir()) },
+		"dir": func(t *testing.T, _ string) store.Store { return storetest.OpenTree(t, t.TempDir()) },
 		"s3":  func(t *testing.T, name string) store.Store { return server.Bucket(t, name) },
 	}
 	for from, openSource := range stores {
@@ -111,7 +111,7 @@ func TestRun(t *testing.T) {
 		if err := pass(t, source, target, func(r *Pass) { r.opts.Trash = 0 }); err != nil {
 			t.Error(err)
 		}
-		if keys := storetest.Keys(t, target.Store, store.Folder); len(keys) > 0 {
+		if keys := storetest.Keys(t, target.Store, store.Folder+"trash/"); len(keys) > 0 {
 			t.Errorf("the expired trash has %q", keys)
 		}
 	})
@@ -140,7 +140,7 @@ func TestForeignFiles(t *testing.T) {
 	tier.System(t)
 	root := t.TempDir()
 	server := storetest.StartServer(t)
-	source, target := Place{storetest.OpenDir(t, root), ""}, Place{server.Bucket(t, ""), ""}
+	source, target := Place{storetest.OpenTree(t, root), ""}, Place{server.Bucket(t, ""), ""}
 	write := func(name, text string, age time.Duration) {
 		t.Helper()
 		path := filepath.Join(root, name)
@@ -171,7 +171,7 @@ func TestForeignFiles(t *testing.T) {
 }
 
 func TestBlockedRun(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for i := range 60 {
 		storetest.Put(t, source.Store, fmt.Sprintf("k%02d", i), "good")
 	}
@@ -198,7 +198,7 @@ func TestBlockedRun(t *testing.T) {
 	if diff := cmp.Diff(contents(t, source), contents(t, target)); diff != "" {
 		t.Errorf("after --accept (-source +target):\n%s", diff)
 	}
-	empty := Place{storetest.OpenDir(t, t.TempDir()), ""}
+	empty := Place{storetest.OpenTree(t, t.TempDir()), ""}
 	if err := pass(t, empty, target, nil); !errors.As(err, &blocked) || blocked.Reason != "source is empty, nothing deleted" {
 		t.Errorf("empty source: %v", err)
 	}
@@ -249,7 +249,7 @@ func (b broken) Put(ctx context.Context, w store.Write) (store.Object, error) {
 // TestForeignFilesAtTheTarget discards files that another program wrote to a target.
 func TestForeignFilesAtTheTarget(t *testing.T) {
 	root := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, root), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, root), ""}
 	for _, name := range []string{"x", "extra"} {
 		if err := os.WriteFile(filepath.Join(root, name), []byte("foreign"), 0o600); err != nil {
 			t.Fatal(err)
@@ -265,7 +265,7 @@ func TestForeignFilesAtTheTarget(t *testing.T) {
 }
 
 func TestNothingIsDeletedAfterAnIncompleteListing(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for i := range 10 {
 		storetest.Put(t, source.Store, fmt.Sprint(i), "x")
 	}
@@ -309,7 +309,7 @@ func TestUnlistedObject(t *testing.T) {
 		t.Errorf("with the object (-want +got):\n%s", diff)
 	}
 	var found []Difference
-	objects, err := Compare(t.Context(), source, target, false, func(d Difference) { found = append(found, d) })
+	objects, err := Compare(t.Context(), source, target, nil, false, func(d Difference) { found = append(found, d) })
 	if err != nil || objects != 3 || len(found) != 2 || found[0].Kind != "!" || found[1] != (Difference{Kind: "-", Key: "gone"}) {
 		t.Errorf("compare: %d objects, %+v, %v", objects, found, err)
 	}
@@ -340,6 +340,7 @@ type rejected struct {
 }
 
 func (many) IsBucket() bool { return false }
+func (many) IsTree() bool   { return false }
 
 func (r rejected) List(ctx context.Context, prefix, after string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
@@ -354,7 +355,7 @@ func (r rejected) List(ctx context.Context, prefix, after string) iter.Seq2[stor
 
 // TestManyRejectedKeys has more of them than failed objects that a run tries again. The others are copied.
 func TestManyRejectedKeys(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	storetest.Put(t, source.Store, "z", "good")
 	var failed *Failed
 	if err := pass(t, Place{rejected{source.Store, mostFailed + 1}, ""}, target, nil); !errors.As(err, &failed) || failed.Count != mostFailed+1 || len(failed.First) != sampled {
@@ -366,7 +367,7 @@ func TestManyRejectedKeys(t *testing.T) {
 }
 
 func TestFailedObjectsAreRetried(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	random := rand.New(rand.NewPCG(1, 1))
 	var mu sync.Mutex
 	flaky := target
@@ -457,8 +458,8 @@ func (u *unreadable) Put(ctx context.Context, w store.Write) (store.Object, erro
 // time out.
 func TestFullRunRepairsUnreadableCopies(t *testing.T) {
 	dir := t.TempDir()
-	target := &unreadable{Store: storetest.OpenDir(t, dir), left: map[string]int{}}
-	source, copied := Place{storetest.OpenDir(t, t.TempDir()), "data/"}, Place{target, "copy/"}
+	target := &unreadable{Store: storetest.OpenTree(t, dir), left: map[string]int{}}
+	source, copied := Place{storetest.OpenTree(t, t.TempDir()), "data/"}, Place{target, "copy/"}
 	for _, key := range []string{"good", "later", "never"} {
 		storetest.Put(t, source.Store, "data/"+key, "content")
 	}
@@ -511,7 +512,7 @@ func TestFullRunReportsManyDamagedObjects(t *testing.T) {
 // TestBusyFiles copies logs that are written all the time, and a file that changes after it was read.
 func TestBusyFiles(t *testing.T) {
 	root := t.TempDir()
-	source, target := Place{storetest.OpenDir(t, root), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, root), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	write := func(name, text string, flag int) {
 		f, err := os.OpenFile(filepath.Join(root, name), os.O_CREATE|os.O_WRONLY|flag, 0o600)
 		if err == nil {

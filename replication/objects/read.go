@@ -87,7 +87,14 @@ func (r *copyReader) unverified(bucket bool) (reason string, err error) {
 func (r *copyReader) readAll(ctx context.Context) error {
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(workers)
-	for o, err := range r.from.List(ctx, "") {
+	for o, err := range r.from.entries(ctx, "") {
+		if hasVanished(err) || o.Entry.IsSpecial() {
+			continue
+		}
+		if isFolder(o) {
+			r.createFolder(o.Key)
+			continue
+		}
 		pool.Go(func() error {
 			if err != nil {
 				return err
@@ -111,19 +118,26 @@ func (r *copyReader) read(ctx context.Context, key string) error {
 	}
 	defer body.Close()
 	var content io.Reader = transfer.NewLimiter(0).Reader(ctx, body, &r.progress.DoneBytes)
-	file := r.create(key)
-	if file != nil {
+	var target strings.Builder
+	written := false
+	if o.Entry.IsLink() {
+		content = io.TeeReader(content, &target)
+	} else if file := r.create(key); file != nil {
 		defer file.Close()
-		content = io.TeeReader(content, file)
+		content, written = io.TeeReader(content, file), true
 	}
 	known, matches, err := r.compare(ctx, key, o, content)
 	if err != nil {
 		return err
 	}
+	if o.Entry.IsLink() {
+		written = r.createFolder(path.Dir(key)) && r.to.Symlink(target.String(), key) == nil
+	}
 	r.progress.DoneObjects.Add(1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.result.Objects++; file == nil {
+	r.result.Objects++
+	if !written {
 		r.result.Unwritten++
 	}
 	if known && matches {
@@ -134,9 +148,14 @@ func (r *copyReader) read(ctx context.Context, key string) error {
 	return nil
 }
 
+// createFolder reports whether the directory has a folder now.
+func (r *copyReader) createFolder(key string) bool {
+	return r.to != nil && r.to.MkdirAll(path.Clean(key), 0o700) == nil
+}
+
 // create returns the file for an object, or nil. A bucket can have keys that no directory can.
 func (r *copyReader) create(key string) *os.File {
-	if r.to == nil || r.to.MkdirAll(path.Dir(key), 0o700) != nil {
+	if !r.createFolder(path.Dir(key)) {
 		return nil
 	}
 	file, _ := r.to.OpenFile(key, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)

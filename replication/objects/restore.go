@@ -65,7 +65,11 @@ func Restore(ctx context.Context, copied, to Place, prefix string, overwrite boo
 	if err := r.each(ctx, list, r.restore); err != nil {
 		return r.result, err
 	}
-	if err := cmp.Or(r.retry(ctx, false), r.abortLeftUploads(ctx, prefix), to.Store.Sync(ctx)); err != nil {
+	condition := ""
+	if overwrite {
+		condition = store.Displace
+	}
+	if err := cmp.Or(r.retry(ctx, false), r.finishFolders(ctx, outdated, condition), r.abortLeftUploads(ctx, prefix), to.Store.Sync(ctx)); err != nil {
 		return r.result, err
 	}
 	slices.Sort(r.result.First)
@@ -90,6 +94,10 @@ func (r *objectRestore) list(ctx context.Context, prefix string) iter.Seq2[pair,
 			if err == nil && p.extra() {
 				continue
 			}
+			if err == nil && p.isFolder() {
+				r.noteFolder(p)
+				continue
+			}
 			if err == nil {
 				r.result.Objects++
 				r.progress.Find(p.source, p.missing())
@@ -98,6 +106,16 @@ func (r *objectRestore) list(ctx context.Context, prefix string) iter.Seq2[pair,
 				return
 			}
 		}
+	}
+}
+
+// noteFolder notes a folder of the copy. Without overwrite, one that exists stays as it is.
+func (r *objectRestore) noteFolder(p pair) {
+	switch {
+	case p.missing():
+		r.folders.noteMissing(p.source)
+	case r.overwrite:
+		r.folders.note(p.key, outdated)
 	}
 }
 
@@ -149,7 +167,7 @@ func (r *objectRestore) write(ctx context.Context, p pair, copyObject func(conte
 // isPresent reports whether the destination has the content of the copy. Without overwrite the
 // ETags are enough, so that an interrupted restore does not read the copy again.
 func (r *objectRestore) isPresent(ctx context.Context, p pair) (bool, error) {
-	if p.source.Size != p.target.Size {
+	if p.source.Size != p.target.Size || !p.sameType() {
 		return false, nil
 	}
 	if !r.overwrite && p.source.Hashed() {

@@ -19,8 +19,8 @@ import (
 )
 
 func TestRestoreWithThingsInTheWay(t *testing.T) {
-	copied, root, outside := Place{storetest.OpenDir(t, t.TempDir()), ""}, t.TempDir(), t.TempDir()
-	to := Place{storetest.OpenDir(t, root), ""}
+	copied, root, outside := Place{storetest.OpenTree(t, t.TempDir()), ""}, t.TempDir(), t.TempDir()
+	to := Place{storetest.OpenTree(t, root), ""}
 	for _, key := range []string{strings.Repeat("n", 255), "\xff\n", "file/x", "inside/x", "outside/x", "link", "empty", "full"} {
 		storetest.Put(t, copied.Store, key, "restored")
 	}
@@ -51,7 +51,7 @@ func TestRestoreWithThingsInTheWay(t *testing.T) {
 }
 
 func TestRestoreListsAllFailures(t *testing.T) {
-	copied, to := Place{exact{storetest.OpenDir(t, t.TempDir())}, ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	copied, to := Place{exact{storetest.OpenDir(t, t.TempDir())}, ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for i := range sampled + 1 {
 		storetest.Put(t, copied.Store, "a//"+strings.Repeat("x", i+1), "no file can have this name")
 	}
@@ -64,8 +64,8 @@ func TestRestoreListsAllFailures(t *testing.T) {
 }
 
 func TestOverwriteComparesContents(t *testing.T) {
-	copied, root := Place{storetest.OpenDir(t, t.TempDir()), ""}, t.TempDir()
-	to := Place{storetest.OpenDir(t, root), ""}
+	copied, root := Place{storetest.OpenTree(t, t.TempDir()), ""}, t.TempDir()
+	to := Place{storetest.OpenTree(t, root), ""}
 	storetest.Put(t, copied.Store, "a", "good")
 	before := storetest.Put(t, to.Store, "a", "good")
 	writeFiles(t, root, "a=evil")
@@ -91,14 +91,15 @@ func TestRepetitionRemovesTemporaryFiles(t *testing.T) {
 			return err
 		},
 	} {
-		from, root := Place{storetest.OpenDir(t, t.TempDir()), "data/"}, t.TempDir()
-		to := Place{storetest.OpenDir(t, root), "\xff/"}
+		from, root := Place{storetest.OpenTree(t, t.TempDir()), "data/"}, t.TempDir()
+		to := Place{storetest.OpenTree(t, root), "\xff/"}
 		storetest.Put(t, from.Store, "data/a", "text")
 		writeFiles(t, filepath.Join(root, store.Folder), "tmp/X=te", "uploads/Y/data=")
 		_, err := to.Store.StartUpload(t.Context(), "\xff/a", nil)
 		if err := errors.Join(err, repeat(from, to)); err != nil {
 			t.Fatal(err)
 		}
+		_ = os.RemoveAll(filepath.Join(root, store.Folder, "runs")) // only a run has a marker
 		store.RemoveFolder(root)
 		if left, err := os.ReadDir(filepath.Join(root, store.Folder)); err == nil {
 			t.Errorf("%s left %v", name, left)
@@ -120,7 +121,7 @@ func TestCompareAndRestore(t *testing.T) {
 		storetest.Put(t, target.Store, "copy/old", "x")
 		for _, contents := range []bool{false, true} {
 			var got []Difference
-			n, err := Compare(t.Context(), source, target, contents, func(d Difference) { got = append(got, d) })
+			n, err := Compare(t.Context(), source, target, nil, contents, func(d Difference) { got = append(got, d) })
 			if diff := cmp.Diff([]Difference{{Kind: "*", Key: "a"}, {Kind: "+", Key: "new"}, {Kind: "-", Key: "old"}}, got); diff != "" || n != 5 || err != nil {
 				t.Errorf("%d objects, %v (-want +got):\n%s", n, err, diff)
 			}
@@ -151,7 +152,7 @@ func TestCompareAndRestore(t *testing.T) {
 
 // TestInterruptedRestoreDeletesNothing runs a dataset whose source is restored from its copy.
 func TestInterruptedRestoreDeletesNothing(t *testing.T) {
-	source, target := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	source, target := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for i := range 40 { // more than are copied at the same time
 		putCopy(t, target.Store, fmt.Sprint(i), "the only copy")
 	}
@@ -168,7 +169,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 		t.Fatal("the restore was not interrupted")
 	}
 	var blocked *BlockedError
-	other := Place{storetest.OpenDir(t, t.TempDir()), ""}
+	other := Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
 		if _, err := Restore(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
 			t.Fatal(err)
@@ -193,7 +194,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 
 // TestRestoreOfDeletedObject deletes an object from the copy after a restore has found it.
 func TestRestoreOfDeletedObject(t *testing.T) {
-	copied, to := Place{storetest.OpenDir(t, t.TempDir()), ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}
+	copied, to := Place{storetest.OpenTree(t, t.TempDir()), ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}
 	o := storetest.Put(t, copied.Store, "a", "the only copy")
 	calls := 0
 	to.Store = broken{Store: to.Store, fail: func() bool {

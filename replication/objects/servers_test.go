@@ -80,7 +80,7 @@ func copyAndRestore(t *testing.T, source, target Place) {
 			t.Fatalf("run %d copied %d objects, want %d: %v", i, r.copied.Load(), copies, err)
 		}
 	}
-	back := Place{storetest.OpenDir(t, t.TempDir()), ""}
+	back := Place{storetest.OpenTree(t, t.TempDir()), ""}
 	if _, err := Restore(t.Context(), target, back, "", false, &transfer.Progress{}); err != nil || !cmp.Equal(want, contents(t, back)) {
 		t.Errorf("the restored objects differ: %v", err)
 	}
@@ -159,7 +159,7 @@ func TestETagsThatAreNoSums(t *testing.T) {
 			for _, size := range sizes {
 				storetest.Put(t, source.Store, fmt.Sprint(size), strings.Repeat("x", size))
 			}
-			copyAndRestore(t, source, Place{storetest.OpenDir(t, t.TempDir()), ""})
+			copyAndRestore(t, source, Place{storetest.OpenTree(t, t.TempDir()), ""})
 			copyAndRestore(t, source, Place{opaque{storetest.OpenDir(t, t.TempDir())}, ""})
 			if left := storetest.Keys(t, source.Store, store.Folder); len(left) > 0 {
 				t.Errorf("the source has %q", left)
@@ -172,7 +172,7 @@ func TestETagsThatAreNoSums(t *testing.T) {
 func TestOnlyObjectIsDamaged(t *testing.T) {
 	s := rotten{backward{storetest.OpenDir(t, t.TempDir())}}
 	o := storetest.Put(t, s, "a", "text")
-	c := newCopier(Place{s, ""}, Place{storetest.OpenDir(t, t.TempDir()), ""}, true, transfer.NewLimiter(0), &transfer.Progress{})
+	c := newCopier(Place{s, ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}, true, transfer.NewLimiter(0), &transfer.Progress{})
 	if _, err := c.copy(t.Context(), o, store.Absent, false); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("found %v", err)
 	}

@@ -27,17 +27,26 @@ type spool struct {
 
 // entry is a pair in a spool.
 type entry struct {
-	Source, Target     store.Object
-	Compared, Conflict bool
+	Source, Target                store.Object
+	Compared, Conflict, Displaced bool
 }
 
-func newSpool(dir string) (*spool, error) {
+// unnamedFile returns a new file that exists until it is closed.
+func unnamedFile(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, "pharos-spool-")
 	if err != nil {
 		return nil, fmt.Errorf("file for pending changes: %w", err)
 	}
-	if err := os.Remove(f.Name()); err != nil { // it exists until it is closed
+	if err := os.Remove(f.Name()); err != nil {
 		return nil, errors.Join(fmt.Errorf("file for pending changes: %w", err), f.Close())
+	}
+	return f, nil
+}
+
+func newSpool(dir string) (*spool, error) {
+	f, err := unnamedFile(dir)
+	if err != nil {
+		return nil, err
 	}
 	out := bufio.NewWriter(f)
 	return &spool{file: f, out: out, encoder: gob.NewEncoder(out)}, nil
@@ -47,7 +56,7 @@ func (s *spool) add(p pair) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count++
-	if err := s.encoder.Encode(entry{p.source, p.target, p.compared, p.conflict}); err != nil {
+	if err := s.encoder.Encode(entry{p.source, p.target, p.compared, p.conflict, p.displaced}); err != nil {
 		return fmt.Errorf("file for pending changes: %w", err)
 	}
 	return nil
@@ -66,7 +75,7 @@ func (s *spool) all() iter.Seq2[pair, error] {
 				err = d.Decode(&e)
 			}
 			p := newPair(e.Source, e.Target)
-			p.compared, p.conflict = e.Compared, e.Conflict
+			p.compared, p.conflict, p.displaced = e.Compared, e.Conflict, e.Displaced
 			if err == io.EOF || !yield(p, err) || err != nil {
 				return
 			}

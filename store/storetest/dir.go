@@ -22,6 +22,12 @@ func OpenDir(t testing.TB, root string) store.Store {
 	return s
 }
 
+// OpenTree opens a directory as a store with folders and links, as copies do.
+func OpenTree(t testing.TB, root string) store.Store {
+	t.Helper()
+	return store.AsTree(OpenDir(t, root), store.Tree{})
+}
+
 // Damage changes the content of a file, but not its size and time.
 func Damage(t testing.TB, path string) {
 	t.Helper()

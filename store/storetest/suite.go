@@ -198,7 +198,7 @@ func testRead(t *testing.T, s store.Store) {
 		t.Errorf("modified %v ago", age)
 	}
 	want := store.Object{
-		Key: "folder/x", Size: 10, ETag: "781e5e245d69b566979b86e28d23f2c7", Modified: got.Modified,
+		Key: "folder/x", Size: 10, ETag: "781e5e245d69b566979b86e28d23f2c7", Modified: got.Modified, Entry: got.Entry,
 		Header: map[string]string{"Content-Type": "text/plain", "X-Amz-Meta-Owner": "ann"},
 	}
 	delete(got.Header, store.ModeHeader) // only files have it

@@ -100,7 +100,7 @@ stores:
   files: {node: edge-a1, dir: /srv/files}
   far: {site: remote, dir: /srv/far, shared: true}
 datasets:
-  photos: {from: bucket/photos/, to: [files, far], incremental: 15m, full: "0 2 * * sun", rpo: 30m, deletes: propagate, max_change: 20%, trash: 30d, bandwidth: 80Mbit/s, run_on: edge-a1}
+  photos: {from: bucket/photos/, to: [files, far], incremental: 15m, full: "0 2 * * sun", rpo: 30m, deletes: propagate, max_change: 20%, trash: 30d, exclude: [/cache/, "*.tmp"], bandwidth: 80Mbit/s, run_on: edge-a1}
   uploads: {from: bucket/uploads/, to: far}
   vms: {from: {node: edge-a1, path: /srv/images}, to: files, pre: [/bin/snap, make], post: [/bin/snap, remove], retention: {last: 3, hourly: 24, daily: 14, weekly: 8, monthly: 12, yearly: 5}}
   cache: {from: {site: remote, machine: cache-1}, to: bucket/cache, skip_disks: [vdb], checkpoints: false, ready: {tcp: "10.1.8.12:6379"}}

@@ -1,0 +1,117 @@
+package replication
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/store"
+)
+
+// entriesOf returns the paths below the folder of a site. Folders end with "/", and links name their target.
+func (w *town) entriesOf(site string) string {
+	var all []string
+	_ = fs.WalkDir(os.DirFS(w.folders[site]), ".", func(path string, e fs.DirEntry, _ error) error {
+		target, err := os.Readlink(filepath.Join(w.folders[site], path))
+		switch {
+		case path+"/" == store.Folder:
+			return fs.SkipDir
+		case path == ".":
+		case e.IsDir():
+			all = append(all, path+"/")
+		case err == nil:
+			all = append(all, path+"->"+target)
+		default:
+			all = append(all, path)
+		}
+		return nil
+	})
+	return strings.Join(all, " ")
+}
+
+// create makes folders, given as "KEY/", and links, given as "KEY->TARGET".
+func (w *town) create(site string, entries ...string) {
+	w.t.Helper()
+	for _, entry := range entries {
+		key, target, isLink := strings.Cut(entry, "->")
+		path := filepath.Join(w.folders[site], key)
+		err := os.MkdirAll(filepath.Dir(path), 0o755)
+		if err == nil && isLink {
+			err = os.Symlink(target, path)
+		} else if err == nil {
+			err = os.Mkdir(path, 0o755)
+		}
+		now := unix.NsecToTimespec(time.Now().UnixNano()) // of the virtual clock
+		if err != nil || unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{now, now}, unix.AT_SYMLINK_NOFOLLOW) != nil {
+			w.t.Fatal(err)
+		}
+	}
+}
+
+func (w *town) removeAll(site string, keys ...string) {
+	w.t.Helper()
+	for _, key := range keys {
+		if err := os.RemoveAll(filepath.Join(w.folders[site], key)); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+}
+
+func TestLinksAndEmptyFoldersFollowAFailover(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "becomes-folder=1", "same=1")
+		w.create("a", "deleted-at-a/refs/", "deleted-at-a/link->x", "deleted-at-b/empty/", "deleted-at-b/other->x", "stays/", "becomes-link/refs/")
+		time.Sleep(3 * twoTurns)
+		w.removeAll("a", "deleted-at-a", "becomes-folder", "becomes-link")
+		w.create("a", "late/tags/", "late-link->same", "becomes-link->same")
+		w.put("a", "becomes-folder/file=2")
+		returns := w.lose(t, "a")
+		w.move("b")
+		w.removeAll("b", "deleted-at-b")
+		w.create("b", "new/refs/")
+		time.Sleep(twoTurns)
+		returns()
+		time.Sleep(3 * twoTurns)
+		const want = "becomes-folder/ becomes-folder/file becomes-link->same late/ late/tags/ late-link->same new/ new/refs/ same stays/"
+		for site := range w.folders {
+			if found := w.entriesOf(site); found != want {
+				t.Errorf("found at %s: %s\nexpected: %s", site, found, want)
+			}
+		}
+	})
+}
+
+func TestFilesThatAreStillMissingAreListed(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "same=1")
+		time.Sleep(2 * twoTurns)
+		w.put("a", "arrives=2", "blocked=2")
+		returns := w.lose(t, "a")
+		w.move("b")
+		if err := unix.Mkfifo(filepath.Join(w.folders["b"], "blocked"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		returns()
+		remarks := func() (all []string) {
+			time.Sleep(5 * twoTurns)
+			for _, s := range w.r.Status() {
+				all = append(all, s.LateFiles()...)
+			}
+			return all
+		}
+		if found, want := strings.Join(remarks(), "; "), "1 file of photos arrived late from a: arrives; 1 file of photos from a is still missing at b: blocked"; found != want {
+			t.Errorf("found %q, expected %q", found, want)
+		}
+		w.removeAll("b", "blocked")
+		if found, want := strings.Join(remarks(), "; "), "2 files of photos arrived late from a: arrives and blocked"; found != want {
+			t.Errorf("found %q, expected %q", found, want)
+		}
+	})
+}
