@@ -62,7 +62,7 @@ jobs:
         name: make test as an ordinary user
         run: make test
       - if: matrix.target == 'soak'
-        uses: mamba-org/setup-micromamba@v2 # for SeaweedFS and the newest PostgreSQL
+        uses: mamba-org/setup-micromamba@v2 # for Gitea, SeaweedFS and the newest PostgreSQL
       - if: ${{ !cancelled() }}
         run: |
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0

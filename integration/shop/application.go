@@ -20,49 +20,84 @@ import (
 	"github.com/scloudstack/pharos/integration/shop/judge"
 )
 
-// application is the program in which the customer orders: our shop, or a package of Debian that takes its place as
+// application is the program in which the customer orders: our shop, or a stock program that takes its place as
 // examples/applications says. An order is a row and a file there too: a page, a post or an issue with a picture.
 type application struct {
 	name    string
-	units   string         // on an edge host
-	uploads string         // the folder with the files
-	file    *regexp.Regexp // matches the path of a file in that folder, with the number of its order
+	units   string                                         // on an edge host
+	uploads string                                         // the folder with the files
+	orderOf func(dir, path string) (order int, found bool) // of a file in that folder
 	content func(order int) []byte
 	orders  string // query for the numbers of the orders
 
 	// Our shop has none of these.
 	engine      engine
-	folders     []string // that the packages have in /var
-	without     string   // removes the parts of the other applications from the web server
+	unpack      func(*deployment, *lab.Machine) error // installs it on an edge host
+	steps       []string                              // of the README, which configure and start it there
+	log         string
 	newCustomer func() customer
+
+	// Only Gitea has these.
+	peer    string             // the script in integration/peers that fetches it
+	await   string             // a script that waits for the end of its start, which is slow with a distant primary
+	evening func(*night) error // work before the night; it is repeated until it succeeds
+	morning func(*night) error // checks after the night
 }
 
 func (a *application) foreign() bool { return a.newCustomer != nil }
 
 var ownShop = application{
-	name: "shop", units: "shop haproxy", uploads: "/srv/s3/shop/uploads", file: regexp.MustCompile(`^(\d+)$`),
+	name: "shop", units: "shop haproxy", uploads: "/srv/s3/shop/uploads", orderOf: orderInName(`^(\d+)$`),
 	content: func(order int) []byte { return fmt.Appendf(nil, "order %d\n", order) },
 	orders:  "SELECT id FROM orders",
 }
 
-var pictureFile = regexp.MustCompile(`[Oo]rder-(\d+)\.png$`)
+var orderOfPicture = orderInName(`[Oo]rder-(\d+)\.png$`)
+
+const apacheLog = "/var/log/apache2/error.log"
 
 var applications = []*application{{
-	name: "mediawiki", units: "apache2", uploads: "/var/lib/mediawiki/images", file: pictureFile, content: picture,
+	name: "mediawiki", units: "apache2", uploads: "/var/lib/mediawiki/images", orderOf: orderOfPicture, content: picture,
 	orders: "SELECT substr(page_title, 7) FROM page WHERE page_namespace = 0 AND page_title LIKE 'Order%'",
-	engine: mariadb, folders: []string{"lib/mediawiki", "lib/php", "cache/mediawiki", "log/mediawiki"}, without: "a2dismod passenger",
+	engine: mariadb, steps: []string{"mediawiki", "web server"}, log: apacheLog,
+	unpack:      debianPackages("a2dismod passenger", "lib/mediawiki", "lib/php", "cache/mediawiki", "log/mediawiki"),
 	newCustomer: func() customer { return &mediawiki{} },
 }, {
-	name: "wordpress", units: "apache2", uploads: "/var/lib/wordpress/wp-content/uploads", file: pictureFile, content: picture,
+	name: "wordpress", units: "apache2", uploads: "/var/lib/wordpress/wp-content/uploads", orderOf: orderOfPicture, content: picture,
 	orders: "SELECT substr(post_title, 7) FROM wp_posts WHERE post_status = 'publish' AND post_title LIKE 'Order %'",
-	engine: mariadb, folders: []string{"lib/wordpress", "lib/php"}, without: "a2dismod passenger; a2disconf mediawiki",
+	engine: mariadb, steps: []string{"wordpress", "web server"}, log: apacheLog,
+	unpack:      debianPackages("a2dismod passenger; a2disconf mediawiki", "lib/wordpress", "lib/php"),
 	newCustomer: func() customer { return wordpress{} },
 }, {
-	name: "redmine", units: "apache2", uploads: "/var/lib/redmine/default/files", file: pictureFile, content: picture,
+	name: "redmine", units: "apache2", uploads: "/var/lib/redmine/default/files", orderOf: orderOfPicture, content: picture,
 	orders: "SELECT substr(subject, 7) FROM issues",
-	engine: postgresql, folders: []string{"lib/redmine", "cache/redmine", "log/redmine"}, without: "a2dismod 'php*'; a2disconf mediawiki",
+	engine: postgresql, steps: []string{"redmine", "web server"}, log: apacheLog,
+	unpack:      debianPackages("a2dismod 'php*'; a2disconf mediawiki", "lib/redmine", "cache/redmine", "log/redmine"),
 	newCustomer: func() customer { return redmine{} },
+}, {
+	name: "gitea", units: "gitea", uploads: "/var/lib/gitea/data", orderOf: orderInAttachment, content: picture,
+	orders: "SELECT substring(name FROM '[0-9]+') FROM attachment",
+	engine: postgresql, steps: []string{"gitea"}, log: "/var/log/gitea.log",
+	unpack:      (*deployment).unpackGitea,
+	newCustomer: func() customer { return gitea{} },
+	peer:        "gitea",
+	await:       "curl -fs -o /dev/null --retry 150 --retry-delay 1 --retry-all-errors http://localhost/assets/img/logo.svg",
+	evening:     func(n *night) error { return n.forkRepository("evening") },
+	morning:     (*night).checkRepositories,
 }}
+
+// orderInName returns a function that finds the order of a file in the first group of a pattern for its path.
+func orderInName(pattern string) func(dir, path string) (int, bool) {
+	file := regexp.MustCompile(pattern)
+	return func(_, path string) (int, bool) {
+		m := file.FindStringSubmatch(path)
+		if m == nil {
+			return 0, false
+		}
+		order, err := strconv.Atoi(m[1])
+		return order, err == nil
+	}
+}
 
 // picture returns one pixel, whose color is the number of an order.
 func picture(order int) []byte {
@@ -73,20 +108,23 @@ func picture(order int) []byte {
 	return file.Bytes()
 }
 
-// unpack does the same on an edge host as the installation of the application's packages. /usr and /etc have their files.
-func (d *deployment) unpack(m *lab.Machine) error {
-	_, err := run(m, "mount -t tmpfs -o mode=755 cache /var/cache")
-	for _, folder := range append([]string{"lib/apache2", "log/apache2"}, d.app.folders...) {
-		if out, failed := exec.Command("cp", "-aT", "/var/"+folder, m.Path("/var/"+folder)).CombinedOutput(); failed != nil {
-			err = errors.Join(err, fmt.Errorf("%w: %s", failed, out))
+// debianPackages returns a function that does the same on an edge host as the installation of an application's packages.
+// /usr and /etc have their files, so it copies their folders in /var. The script removes the other applications from the web server.
+func debianPackages(script string, folders ...string) func(*deployment, *lab.Machine) error {
+	return func(_ *deployment, m *lab.Machine) error {
+		_, err := run(m, "mount -t tmpfs -o mode=755 cache /var/cache")
+		for _, folder := range append([]string{"lib/apache2", "log/apache2"}, folders...) {
+			if out, failed := exec.Command("cp", "-aT", "/var/"+folder, m.Path("/var/"+folder)).CombinedOutput(); failed != nil {
+				err = errors.Join(err, fmt.Errorf("%w: %s", failed, out))
+			}
 		}
+		_, failed := run(m, script)
+		return errors.Join(err, failed)
 	}
-	_, failed := run(m, d.app.without)
-	return errors.Join(err, failed)
 }
 
 func (d *deployment) installApplication(s *site) error {
-	for _, step := range []string{d.app.name, "web server", "privileges"} {
+	for _, step := range slices.Concat(d.app.steps, []string{"privileges"}) {
 		if err := d.step(s.edge, s, step); err != nil {
 			return err
 		}
@@ -98,14 +136,15 @@ func (d *deployment) installApplication(s *site) error {
 func (a *application) files(dir string) (map[int]string, error) {
 	paths := map[int]string{}
 	return paths, fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
-		switch m := a.file.FindStringSubmatch(path); {
+		switch {
 		case path == ".":
 			return err // other folders may vanish meanwhile
 		case path == ".pharos":
 			return fs.SkipDir
-		case m != nil && !e.IsDir():
-			order, _ := strconv.Atoi(m[1])
-			paths[order] = dir + "/" + path
+		case !e.IsDir():
+			if order, found := a.orderOf(dir, path); found {
+				paths[order] = dir + "/" + path
+			}
 		}
 		return nil
 	})

@@ -64,7 +64,7 @@ func (v visit) call(r request, result any) error {
 	if r.contentType != "" {
 		out.Header.Set("Content-Type", r.contentType)
 	}
-	if strings.Contains(r.path, ".json") { // Redmine
+	if strings.Contains(r.path, ".json") || strings.HasPrefix(r.path, giteaAPI) { // Redmine and Gitea
 		out.SetBasicAuth(administrator, password)
 	}
 	in, err := v.client.Do(out)

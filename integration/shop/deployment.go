@@ -268,7 +268,7 @@ func (d *deployment) installEdge(s *site) (key string, err error) {
 		err = os.WriteFile(s.edge.Path("/etc/resolv.conf"), []byte(d.nameServers(s)), 0o644)
 	}
 	if err == nil && d.app.foreign() {
-		err = errors.Join(d.unpack(s.edge), d.step(s.edge, s, "vault"))
+		err = errors.Join(d.app.unpack(d, s.edge), d.step(s.edge, s, "vault"))
 	} else if err == nil {
 		err = d.step(s.edge, s, "application")
 	}
@@ -405,7 +405,7 @@ func (d *deployment) logs() map[string]testkit.Log {
 			all[s.store] = testkit.Log(s.edge.Path("/var/log/versitygw.log"))
 		}
 		if d.app.foreign() {
-			all["web-"+s.name] = testkit.Log(s.edge.Path("/var/log/apache2/error.log"))
+			all["web-"+s.name] = testkit.Log(s.edge.Path(d.app.log))
 		}
 		if s.restorer != "" {
 			all[s.restorer] = testkit.Log(s.database.Path("/var/log/pharos.log"))

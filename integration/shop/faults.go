@@ -90,6 +90,9 @@ func (f *faults) powerOn(sites []*site) error {
 		if s.restorer != "" && failed == nil {
 			_, failed = run(s.database, "systemctl start pharos")
 		}
+		if f.app.await != "" && failed == nil { // until then, an alarm about its endpoint is true
+			_, failed = run(s.edge, f.app.await)
+		}
 		return errors.Join(err, failed)
 	})
 }

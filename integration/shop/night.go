@@ -43,6 +43,9 @@ func newNight(t lab.TB, e engine, seed uint64, v variant) *night {
 		}
 	})
 	n.awaitOrder("")
+	if v.app.evening != nil {
+		testkit.Eventually(t, func() error { return v.app.evening(n) })
+	}
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "first backup") })
 	testkit.Eventually(t, func() error { return d.step(d.sites[0].edge, nil, "doctor") }) // sessions and replicas are still starting
 	d.must(d.syncDisks())
@@ -172,6 +175,11 @@ func (n *night) morning() *judge.Record {
 	}
 	n.stop()
 	n.readMorning()
+	if n.app.morning != nil {
+		if err := n.app.morning(n); err != nil {
+			n.t.Errorf("%v", err)
+		}
+	}
 	return &n.record
 }
 

@@ -82,7 +82,7 @@ func TestApplications(t *testing.T) {
 	for _, app := range applications {
 		for _, name := range []string{"city-a-lost", "drain", "both-cities-lost", "deleted-by-mistake", "drill"} {
 			night := name + "-" + app.name
-			var options []tier.Option
+			options := []tier.Option{tier.Needs(app.peer)}
 			if slices.Contains(shortNights, night) {
 				options = append(options, tier.AlsoSystem)
 			}
