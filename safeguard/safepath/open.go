@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -70,17 +71,95 @@ func OpenParent(path string) (folder *os.File, name string, err error) {
 		return nil, "", pathError("open", path, err)
 	}
 	closeFD(end.file)
+	if end.folder < 0 { // a file that was named by its descriptor
+		return nil, "", pathError("open", path, unix.ENOTDIR)
+	}
 	return os.NewFile(uintptr(end.folder), realPath(end.folder)), end.name, nil
+}
+
+// Resolve returns an absolute path without links. Its last parts may be missing, also behind a link.
+// The result serves records and comparisons: open it through this package too.
+func Resolve(path string) (string, error) {
+	end, err := (&walk{foresees: true}).resolve(path)
+	if err != nil {
+		return "", pathError("resolve", path, err)
+	}
+	defer end.close()
+	if end.folder < 0 { // a file that was named by its descriptor
+		return realPath(end.file), nil
+	}
+	return filepath.Join(realPath(end.folder), end.name), nil
+}
+
+// OpenRoot is os.OpenRoot for a path that other users may influence. The result follows links that
+// stay inside of it, and its name ends with a slash.
+func OpenRoot(path string) (*os.Root, error) {
+	checked, err := OpenFolder(path)
+	if err != nil {
+		return nil, err
+	}
+	defer checked.Close()
+	// Only this call gives the root a name that means something in errors.
+	// The slash keeps it from opening a pipe or a device that is there by now.
+	root, err := os.OpenRoot(path + "/")
+	if err != nil {
+		return nil, err
+	}
+	if !isRootOf(root, checked) {
+		_ = root.Close() // nothing was written
+		return os.OpenRoot(Name(checked) + "/")
+	}
+	return root, nil
+}
+
+// isRootOf reports whether a root is a folder in the same mount. Another mount can have other mounts below it.
+func isRootOf(root *os.Root, folder *os.File) bool {
+	top, err := root.Open(".")
+	if err != nil {
+		return false
+	}
+	defer top.Close()
+	const wanted = unix.STATX_INO | unix.STATX_MNT_ID
+	var a, b unix.Statx_t
+	err = errors.Join(
+		unix.Statx(int(top.Fd()), "", unix.AT_EMPTY_PATH, wanted, &a),
+		unix.Statx(int(folder.Fd()), "", unix.AT_EMPTY_PATH, wanted, &b),
+	)
+	known := err == nil && a.Mask&b.Mask&wanted == wanted
+	sameDevice := a.Dev_major == b.Dev_major && a.Dev_minor == b.Dev_minor
+	return known && sameDevice && a.Mnt_id == b.Mnt_id && a.Ino == b.Ino
 }
 
 // MkdirAll creates the missing folders of a path with a mode, and opens the last like OpenFolder.
 func MkdirAll(path string, perm fs.FileMode) (*os.File, error) {
-	end, err := (&walk{creates: true, perm: perm}).resolve(path + "/.")
+	end, err := (&walk{creates: true, perm: perm}).resolve(path)
 	if err != nil {
 		return nil, pathError("mkdir", path, err)
 	}
-	closeFD(end.folder)
-	return os.NewFile(uintptr(end.file), path), nil
+	defer end.close()
+	// This fails unless it is a folder, and needs no permission to enter it.
+	fd, err := openAt(unix.AT_FDCWD, procPath(end.file), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, pathError("mkdir", path, err)
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+// Rename gives an entry another name in its folder. It renames a link, and not its target.
+func Rename(from, to string) error {
+	if filepath.Dir(from) != filepath.Dir(to) {
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: unix.EXDEV}
+	}
+	folder, err := OpenFolder(filepath.Dir(from))
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+	fd := int(folder.Fd())
+	if err := unix.Renameat(fd, filepath.Base(from), fd, filepath.Base(to)); err != nil {
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
+	}
+	return nil
 }
 
 // Stat is os.Stat for a path that other users may influence.
@@ -97,6 +176,11 @@ func Stat(path string) (fs.FileInfo, error) {
 // It serves reports: the path can change before it is used.
 func Check(path string) error {
 	_, err := Stat(path)
+	return Refusal(err)
+}
+
+// Refusal returns the *LinkError in an error, or nil.
+func Refusal(err error) error {
 	if refused, is := errors.AsType[*LinkError](err); is {
 		return refused
 	}

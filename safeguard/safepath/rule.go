@@ -1,6 +1,7 @@
 package safepath
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -67,6 +69,14 @@ func (w *writers) addUser(id uint32) {
 	}
 }
 
+func (w *writers) add(others writers) {
+	for _, id := range others.users {
+		w.addUser(id)
+	}
+	w.groups = append(w.groups, others.groups...)
+	w.anyone = cmp.Or(w.anyone, others.anyone)
+}
+
 // addFolder adds the writers of a folder. They count for all links below it, because they can
 // replace a subfolder by another one that has a link of root.
 func (w *writers) addFolder(folder int) error {
@@ -88,9 +98,15 @@ func (w *writers) addFolder(folder int) error {
 	return nil
 }
 
+// hasAttribute reads the list of attributes, because their values need the permission to read the file.
 func hasAttribute(fd int, name string) bool {
-	_, err := unix.Getxattr(procPath(fd), name, nil)
-	return err == nil
+	const longestList = 64 << 10 // see xattr(7)
+	list := make([]byte, longestList)
+	n, err := unix.Listxattr(procPath(fd), list)
+	if err != nil {
+		return err == unix.E2BIG // other attributes must not hide it
+	}
+	return slices.Contains(strings.Split(string(list[:n]), "\x00"), name)
 }
 
 // ofLink returns the users that could have placed a link with an owner and a text.
@@ -104,7 +120,7 @@ func (w writers) ofLink(link place, owner uint32, text string) writers {
 		placers.anyone = "the source of a copy"
 	case !creator.none():
 		// Its owner has made it. The other writers of a shared folder could only move it, which leads to files of that owner.
-	case filepath.IsLocal(text):
+	case filepath.IsLocal(text) && !slices.Contains(strings.Split(text, "/"), ".."):
 		// It leads to a neighbor, which they could rename just as well. The volumes of Kubernetes are open to all, and have such links.
 	default:
 		placers.groups = w.groups
@@ -135,23 +151,20 @@ func (w writers) check(link place, text string, end place) error {
 	case w.none():
 		return nil
 	case end.file < 0:
-		return w.refusal(link, text, nil)
+		return w.refusal(link, text, "")
 	}
-	return w.refusal(link, text, &stat)
+	return w.refusal(link, text, userName(stat.Uid))
 }
 
-// refusal returns the error of a link. target is nil if it is missing.
-func (w writers) refusal(link place, text string, target *unix.Stat_t) error {
-	e := &LinkError{Link: filepath.Join(realPath(link.folder), link.name), Target: text, Placer: w.anyone}
+// refusal returns the error of a link. owner is that of its target, or "" if that is missing.
+func (w writers) refusal(link place, text, owner string) error {
+	e := &LinkError{Link: filepath.Join(realPath(link.folder), link.name), Target: text, Placer: w.anyone, Owner: owner}
 	switch {
 	case w.anyone != "":
 	case len(w.users) > 0:
 		e.Placer = userName(w.users[0])
 	default:
 		e.Placer = "the group " + groupName(w.groups[0])
-	}
-	if target != nil {
-		e.Owner = userName(target.Uid)
 	}
 	return e
 }

@@ -15,9 +15,11 @@ type walk struct {
 	keepsLast bool        // a link at the end of the path is not followed
 	creates   bool        // missing folders of the path are created, but not those in the target of a link
 	perm      fs.FileMode // of those folders
+	foresees  bool        // folders may be missing: the name of the end then begins with them
 
 	writers writers // of the folders that it has passed
 	links   int     // that it has followed
+	inProc  int     // the number of its steps in /proc
 }
 
 // place is the end of a path. Its descriptors have the flag O_PATH.
@@ -56,6 +58,11 @@ func (w *walk) from(start int, path string, outermost bool) (place, error) {
 		names = []string{"."}
 	}
 	for i, name := range names {
+		// ".." would leave the folder that was checked.
+		if at.file < 0 && w.foresees && name != ".." {
+			at.name += "/" + name
+			continue
+		}
 		closeFD(at.folder)
 		folder, last := at.file, i == len(names)-1
 		if folder < 0 {
@@ -80,9 +87,15 @@ func (w *walk) from(start int, path string, outermost bool) (place, error) {
 // step resolves one name in a folder, whose descriptor it takes over.
 func (w *walk) step(folder int, name string, follows bool) (place, error) {
 	at := place{folder: folder, name: name, file: -1}
-	err := w.writers.addFolder(folder)
+	var err error
+	inProc := isProc(folder)
+	if inProc {
+		w.inProc++ // only the kernel writes there, whoever owns a folder
+	} else {
+		err = w.writers.addFolder(folder)
+	}
 	if err == nil {
-		at.file, err = openAt(folder, name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+		at.file, err = openEntry(folder, name)
 	}
 	if err == unix.ENOENT {
 		return at, nil
@@ -99,7 +112,20 @@ func (w *walk) step(folder int, name string, follows bool) (place, error) {
 		return at, nil
 	}
 	defer at.close()
+	if inProc {
+		return followInProc(at)
+	}
 	return w.follow(at, stat.Uid)
+}
+
+// openEntry opens an entry of a folder with O_PATH. For a link, that is the link itself.
+func openEntry(folder int, name string) (int, error) {
+	// Only O_DIRECTORY lets the automounter mount a folder.
+	fd, err := openAt(folder, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_DIRECTORY, 0)
+	if err == unix.ENOTDIR {
+		return openAt(folder, name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+	}
+	return fd, err
 }
 
 // follow returns the target of a link, unless the link is refused.
@@ -114,14 +140,20 @@ func (w *walk) follow(link place, owner uint32) (place, error) {
 	}
 	target := string(text[:n])
 	placers := w.writers.ofLink(link, owner, target)
+	inProc := w.inProc
 	end, err := w.target(link, target)
-	if err != nil && placers.none() {
-		return place{}, err
+	_, refusedLater := err.(*LinkError)
+	switch {
+	case placers.none() || refusedLater:
+		return end, err
+	case err != nil: // the error would tell the user about folders that are closed to it
+		return place{}, placers.refusal(link, target, "")
+	case w.inProc > inProc: // it leads to the user's own mounts, where its folder can contain any other
+		err = placers.refusal(link, target, "the kernel")
+	default:
+		err = placers.check(link, target, end)
 	}
-	if err != nil { // the error would tell the user about folders that are closed to it
-		return place{}, placers.refusal(link, target, nil)
-	}
-	if err := placers.check(link, target, end); err != nil {
+	if err != nil {
 		end.close()
 		return place{}, err
 	}
@@ -130,16 +162,27 @@ func (w *walk) follow(link place, owner uint32) (place, error) {
 
 // target resolves the text of a link.
 func (w *walk) target(link place, text string) (place, error) {
-	var system unix.Statfs_t
-	if unix.Fstatfs(link.folder, &system) != nil || system.Type != unix.PROC_SUPER_MAGIC {
-		return w.from(link.folder, text, false)
+	if strings.HasPrefix(text, "/") {
+		// The writers above this link can't place the links on the way to its target, such as /data of root.
+		above := w.writers
+		w.writers = writers{}
+		defer w.writers.add(above)
 	}
-	// The text of a link in /proc only describes its target, which may have been renamed or deleted.
-	end := place{name: ".", folder: -1}
-	var err error
-	if end.file, err = openAt(link.folder, link.name, unix.O_PATH, 0); err != nil {
+	return w.from(link.folder, text, false)
+}
+
+func isProc(folder int) bool {
+	var system unix.Statfs_t
+	return unix.Fstatfs(folder, &system) == nil && system.Type == unix.PROC_SUPER_MAGIC
+}
+
+// followInProc returns the target of a link in /proc. Its text only describes that target, which
+// may have been renamed or deleted.
+func followInProc(link place) (place, error) {
+	file, err := openAt(link.folder, link.name, unix.O_PATH, 0)
+	if err != nil {
 		return place{}, err
 	}
-	end.folder, _ = openAt(end.file, ".", unix.O_PATH, 0) // -1 unless it is a folder
-	return end, nil
+	folder, _ := openAt(file, ".", unix.O_PATH, 0) // -1 unless it is a folder
+	return place{folder: folder, name: ".", file: file}, nil
 }
