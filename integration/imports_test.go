@@ -63,7 +63,7 @@ var mayImport = map[string][]string{
 	"internal/agent":        {"policy", "safeguard/admit"},
 	"safeguard/supervise":   {},
 	"safeguard/bounded":     {},
-	"safeguard/atomicfile":  {"safeguard/bounded"},
+	"safeguard/atomicfile":  {},
 	"safeguard/safepath":    {},
 	"internal/clockguard":   {"policy"},
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard", "zones/serial"},

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"libvirt.org/go/libvirtxml"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // definitionWith returns the definition for the next start, but with the disks of the running machine. An operator can
@@ -62,7 +64,12 @@ func readVariables(d *libvirtxml.Domain) ([]byte, error) {
 	if path == "" {
 		return nil, nil
 	}
-	data, err := os.ReadFile(path)
+	f, err := safepath.Open(path, os.O_RDONLY, 0) // its folder belongs to the user of QEMU
+	if err != nil {
+		return nil, fmt.Errorf("read the UEFI variables: %w", err)
+	}
+	defer f.Close()
+	data, err := io.ReadAll(f)
 	if err != nil {
 		return nil, fmt.Errorf("read the UEFI variables: %w", err)
 	}

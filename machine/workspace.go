@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -111,13 +112,18 @@ func (h *Hypervisor) shareFolder(folder string, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	f, err := safepath.MkdirAll(folder, 0o700)
+	if err != nil {
 		return err
 	}
-	if err := os.Chown(folder, -1, group); err != nil {
-		return fmt.Errorf("%w: add the user of the node to the group %d of QEMU", err, group)
+	defer f.Close()
+	if err := unix.Chown(safepath.Name(f), -1, group); err != nil {
+		return fmt.Errorf("chown %s: %w: add the user of the node to the group %d of QEMU", folder, err, group)
 	}
-	return os.Chmod(folder, mode)
+	if err := unix.Chmod(safepath.Name(f), uint32(mode)); err != nil {
+		return fmt.Errorf("chmod %s: %w", folder, err)
+	}
+	return nil
 }
 
 // create makes the folder, in which QEMU creates its socket.

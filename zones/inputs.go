@@ -8,6 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // inputs holds the hashes of the files that a zone was read from. Size and modification time do not
@@ -100,7 +104,7 @@ func openBelow(dir, name string) (*os.File, error) {
 	if err != nil || !filepath.IsLocal(rel) {
 		return nil, errOutside
 	}
-	root, err := os.OpenRoot(dir)
+	root, err := safepath.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -109,9 +113,10 @@ func openBelow(dir, name string) (*os.File, error) {
 }
 
 func realPath(name string) (string, error) {
-	abs, err := filepath.Abs(name)
+	f, err := safepath.Open(name, unix.O_PATH, 0)
 	if err != nil {
 		return "", err
 	}
-	return filepath.EvalSymlinks(abs)
+	defer f.Close()
+	return safepath.RealPath(f), nil
 }

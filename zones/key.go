@@ -22,6 +22,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 const (
@@ -224,7 +225,7 @@ func GenerateKey(zone, dir string, algorithm uint8) (*Key, error) {
 
 // createFile writes and syncs a file that must not exist.
 func createFile(path, text string, perm os.FileMode) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm)
+	f, err := safepath.Open(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm)
 	if err != nil {
 		return err
 	}

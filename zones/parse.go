@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // Options control how a file is read.
@@ -55,7 +56,7 @@ func parseFile(origin, path string, in *inputs, opt Options) (*Zone, policy.Prob
 
 // openFile opens a zone's main file, which must be regular: a FIFO would block its reader.
 func openFile(path string) (*os.File, error) {
-	return regular(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
+	return regular(safepath.Open(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
 }
 
 // regular closes and rejects files that are not regular.

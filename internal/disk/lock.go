@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // ErrInUse is the error of Open if another process uses the data folder.
@@ -24,7 +25,7 @@ const lockFile = "lock"
 // locks an existing file. Any error other than ErrInUse means that there is no such file.
 func lockFolder(dir string) (*os.File, error) {
 	path := filepath.Join(dir, lockFile)
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := safepath.Open(path, os.O_RDWR|os.O_CREATE, 0o600)
 	writable := err == nil
 	if err != nil {
 		var rerr error

@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // A node's key file is one line: "ed25519-seed:" and the 32 bytes of the private key (RFC 8032) in
@@ -87,12 +88,27 @@ func saveIdentity(path string, key ed25519.PrivateKey) error {
 // folder if it is missing, and never replaces a file: the error is fs.ErrExist then. After a crash,
 // the file is complete or missing.
 func WriteSecret(path, line string) error {
-	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o750); err != nil {
+	folder, err := safepath.MkdirAll(filepath.Dir(path), 0o750)
+	if err != nil {
 		return err
 	}
+	defer folder.Close()
+	err = writeSecretIn(safepath.Name(folder), filepath.Base(path), line)
+	// The name of the descriptor means nothing to an operator.
+	if number, is := errors.AsType[unix.Errno](err); is {
+		return fmt.Errorf("%s: %w", path, number)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// writeSecretIn is WriteSecret for a folder that no other user can replace.
+func writeSecretIn(dir, name, line string) error {
+	path := filepath.Join(dir, name)
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s: %w", path, fs.ErrExist)
+		return fs.ErrExist
 	}
 	tmp, err := os.CreateTemp(dir, ".secret-*") // of mode 0600
 	if err != nil {

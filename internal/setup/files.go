@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/safeguard/atomicfile"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // Change is the effect of a setup on a file.
@@ -155,7 +155,7 @@ func writeAround(files []File, renews bool, statements func() error) error {
 	}
 	for _, f := range files {
 		if renews && f.Change != Unchanged {
-			if err := os.Rename(f.Path+suffix, f.Path); err != nil {
+			if err := safepath.Rename(f.Path+suffix, f.Path); err != nil {
 				return err
 			}
 		}
@@ -168,9 +168,10 @@ func (f File) write() error {
 	if f.Change == Unchanged {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(f.Path), 0o700); err != nil {
+	folder, err := safepath.MkdirAll(filepath.Dir(f.Path), 0o700)
+	if err != nil {
 		return err
 	}
-	_ = os.Remove(f.Path + ".new") // atomicfile.Write would keep the mode and the owner of a leftover
+	defer folder.Close()
 	return atomicfile.Write(f.Path, []byte(f.text), 0o600)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net"
 	"net/netip"
-	"os"
 	"os/user"
 	"path/filepath"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/appfolder"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // dropIn is a file of deploy/drop-ins/pharos, with the values of a node for its sample values.
@@ -111,7 +111,7 @@ func (all *dropIns) forPlace(s *config.Settings, d replication.Dataset) {
 	if !there || at.Node != string(s.Node.Name) || at.Path == "" {
 		return
 	}
-	path, _ := filepath.EvalSymlinks(at.Path) // it may not exist yet
+	path, _ := safepath.Resolve(at.Path) // a refused link must not open another folder to the node
 	above := filepath.Dir(cmp.Or(path, at.Path))
 	if d.DatabaseName() == "" {
 		all.need("restore-files", above)
@@ -178,7 +178,7 @@ func groupOfQEMU() string {
 
 // ownerOfDatabase returns the owner of a data directory, or else the user of the engine's packages.
 func ownerOfDatabase(engine database.Engine, path string) string {
-	if info, err := os.Stat(path); err == nil {
+	if info, err := safepath.Stat(path); err == nil {
 		if u, err := user.LookupId(strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Uid))); err == nil && u.Uid != "0" {
 			return u.Username
 		}

@@ -7,19 +7,26 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/scloudstack/pharos/safeguard/bounded"
+	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // Write replaces a file. The data is on disk when it returns.
 func Write(path string, data []byte, perm fs.FileMode) error {
-	err := Fill(path, perm, func(f *os.File) error {
+	folder, err := safepath.Open(filepath.Dir(path), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	defer folder.Close()
+	err = replace(folder, path, perm, func(f *os.File) error {
 		if _, err := f.Write(data); err != nil {
 			return err
 		}
 		return f.Sync()
 	})
 	if err == nil {
-		err = SyncFolder(filepath.Dir(path))
+		err = folder.Sync()
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
@@ -38,23 +45,38 @@ func WriteUnsynced(path string, data []byte, perm fs.FileMode) error {
 
 // Fill is WriteUnsynced for the content that a function writes. If that fails, the old file stays.
 func Fill(path string, perm fs.FileMode, write func(*os.File) error) error {
-	temp := path + ".new"
-	f, err := bounded.Open(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm)
+	folder, err := safepath.OpenFolder(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(write(f), f.Close()); err == nil {
-		err = os.Rename(temp, path)
-	}
+	defer folder.Close()
+	return replace(folder, path, perm, write)
+}
+
+// replace replaces the file at a path, whose folder is open.
+func replace(folder *os.File, path string, perm fs.FileMode, write func(*os.File) error) error {
+	const suffix = ".new"
+	at, name := int(folder.Fd()), filepath.Base(path)
+	// A leftover may be a link, or have another owner or mode. If it stays, the next call fails.
+	_ = unix.Unlinkat(at, name+suffix, 0)
+	fd, err := unix.Openat(at, name+suffix, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, uint32(perm.Perm()))
 	if err != nil {
-		_ = os.Remove(temp) // the next attempt truncates it otherwise
+		return &fs.PathError{Op: "open", Path: path + suffix, Err: err}
 	}
-	return err
+	defer func() { _ = unix.Unlinkat(at, name+suffix, 0) }() // it exists only after an error
+	f := os.NewFile(uintptr(fd), path+suffix)
+	if err := errors.Join(write(f), f.Close()); err != nil {
+		return err
+	}
+	if err := unix.Renameat(at, name+suffix, at, name); err != nil {
+		return &os.LinkError{Op: "rename", Old: path + suffix, New: path, Err: err}
+	}
+	return nil
 }
 
 // SyncFolder makes a rename in the folder durable.
 func SyncFolder(dir string) error {
-	f, err := os.Open(dir)
+	f, err := safepath.Open(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}

@@ -53,3 +53,17 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 	}
 	expectOnly(t, path, "old")
 }
+
+func TestLinkInPlaceOfTheTemporaryFileIsNotFollowed(t *testing.T) {
+	path, other := filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "other")
+	err := errors.Join(
+		os.WriteFile(other, []byte("other"), 0o600),
+		os.Symlink(other, path+".new"),
+		Write(path, []byte("new"), 0o600),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectOnly(t, path, "new")
+	expectOnly(t, other, "other")
+}

@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // ReadFile reads a regular file of at most size bytes. All else is refused before it is
 // read: a FIFO would hold the reader until somebody writes to it, a device has no
-// end. A symbolic link is followed, and it is the opened file that is judged. The
+// end. Symbolic links are followed as in safepath, and the opened file is judged. The
 // error of a file that is not there is fs.ErrNotExist; all name the path.
 func ReadFile(path string, size int) ([]byte, error) {
 	f, err := Open(path, os.O_RDONLY, 0)
@@ -36,10 +38,10 @@ func readAll(f *os.File, size int) ([]byte, error) {
 // ErrIrregular is the error of a path where something else than a regular file stands.
 var ErrIrregular = errors.New("expected a regular file")
 
-// Open opens a regular file as os.OpenFile does, and refuses all else, without
+// Open opens a regular file as safepath.Open does, and refuses all else, without
 // waiting, with ErrIrregular. The errors name the path.
 func Open(path string, flag int, perm fs.FileMode) (*os.File, error) {
-	f, err := os.OpenFile(path, flag|syscall.O_NONBLOCK, perm)
+	f, err := safepath.Open(path, flag|syscall.O_NONBLOCK, perm)
 	if err != nil {
 		return nil, err
 	}
