@@ -1,30 +1,65 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"strconv"
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // handle refers to a file of any type, without reading or writing it (O_PATH, see open(2)). Unlike a path, it has no limit
 // of length, follows no symbolic link, and stays with its file while others rename or replace that.
 type handle struct{ *os.File }
 
-// openHandle follows links, because the operator has named the path.
+// openHandle opens a path that the operator has named. It follows the links that safepath permits.
 func openHandle(path string) (handle, error) {
-	f, err := os.OpenFile(path, unix.O_PATH, 0)
+	f, err := safepath.Open(path, unix.O_PATH, 0)
 	if err != nil {
 		return handle{}, err
 	}
+	return newHandle(f)
+}
+
+// newHandle takes over an open file.
+func newHandle(f *os.File) (handle, error) {
 	h := handle{f}
 	if _, err := os.Stat(h.path()); err != nil {
 		h.close()
 		return handle{}, errors.New("found no /proc/self/fd: mount /proc")
+	}
+	return h, nil
+}
+
+// openRegular opens a regular file at a relative path in a source, and follows no link in that path.
+func openRegular(source, at string) (h handle, err error) {
+	if !filepath.IsLocal(at) {
+		return handle{}, fs.ErrInvalid
+	}
+	top, err := openHandle(source)
+	if err != nil {
+		return handle{}, err
+	}
+	all := newFolders(top)
+	defer all.close()
+	err = all.in(at, func(folder handle, name string) (err error) {
+		h, err = folder.open(name, unix.O_PATH)
+		return err
+	})
+	if err != nil {
+		return handle{}, err
+	}
+	if info, err := h.Stat(); err != nil || !info.Mode().IsRegular() { // a pipe would block its reader
+		h.close()
+		return handle{}, cmp.Or(err, bounded.ErrIrregular)
 	}
 	return h, nil
 }

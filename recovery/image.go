@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 )
 
 // Dependency is a file that an image of a virtual machine needs, but that is not in its recovery point.
@@ -88,15 +87,24 @@ func (m *images) dependencies(earlier []Point) []Dependency {
 		former = earlier[0].Dependencies
 	}
 	for _, d := range former {
-		// The name may belong to a pipe by now.
-		if f, err := os.OpenFile(filepath.Join(m.folder(), d.Image), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
-			m.inspect(d.Image, f)
-			_ = f.Close()
-		}
+		m.inspectAgain(d.Image)
 	}
 	slices.SortFunc(m.found, func(a, b Dependency) int { return cmp.Or(cmp.Compare(a.Image, b.Image), cmp.Compare(a.Needs, b.Needs)) })
 	all := slices.Compact(m.found)
 	return all[:min(len(all), most)]
+}
+
+// inspectAgain notes the dependencies of an image that the backup may have skipped.
+func (m *images) inspectAgain(image string) {
+	h, err := openRegular(m.folder(), image)
+	if err != nil {
+		return // it is no longer in the source
+	}
+	defer h.close()
+	if f, err := h.reader(); err == nil {
+		m.inspect(image, f)
+		_ = f.Close()
+	}
 }
 
 // longestName is the limit of qcow2 for the name of a backing file.

@@ -193,14 +193,11 @@ func (c *comparison) beginsWith(ctx context.Context, before, now file) bool {
 	if c.source == "" {
 		return c.storedBeginsWith(ctx, before, now)
 	}
-	h, err := openHandle(filepath.Join(c.source, before.path))
+	h, err := openRegular(c.source, before.path)
 	if err != nil {
 		return false
 	}
 	defer h.close()
-	if f, err := h.describe(); err != nil || !f.mode.IsRegular() { // a pipe would block
-		return false
-	}
 	content, err := c.layout(ctx, before)
 	return err == nil && c.holds(ctx, h, content)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/kopia/kopia/repo/object"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -113,22 +114,14 @@ func (r *reading) tree(ctx context.Context, h handle, top, before file) (file, e
 	if before.total != nil {
 		r.progress.Found(before.contents())
 	} else {
-		estimating.Go(ctx, func() { r.estimate(ctx) })
+		estimating.Go(ctx, func() { r.estimate(ctx, h) })
 	}
 	return r.folder(ctx, h, top, before)
 }
 
 // estimate reports the size of the source.
-func (r *reading) estimate(ctx context.Context) {
-	var files, bytes int64
-	_ = filepath.WalkDir(r.from.path, func(_ string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			if info, err := e.Info(); err == nil {
-				files, bytes = files+1, bytes+info.Size()
-			}
-		}
-		return ctx.Err()
-	})
+func (r *reading) estimate(ctx context.Context, h handle) {
+	files, bytes, _ := safepath.Measure(ctx, h.File) // the backup reports the errors
 	if ctx.Err() == nil {
 		r.progress.Found(files, bytes)
 	}

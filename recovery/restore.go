@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -87,7 +88,7 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 		}
 	}
 	o.Prefix = wanted.path
-	if now, err := os.Stat(o.To); err == nil && p.Single && now.Mode()&fs.ModeDevice != 0 {
+	if now, err := safepath.Stat(o.To); err == nil && p.Single && now.Mode()&fs.ModeDevice != 0 {
 		return r.restoreDevice(ctx, p, o, progress)
 	}
 	out := &restore{RestoreOptions: o, repository: r, progress: progress, ctx: ctx, single: p.Single, machine: p.Machine != nil, volumes: map[uint64]*os.File{}}
@@ -110,32 +111,17 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 
 // open opens the folder to write the top folder to.
 func (r *restore) open(top file) error {
-	const shared = fs.ModeDir | fs.ModeSticky | 0o777
-	to, err := filepath.Abs(r.To)
+	folder, err := r.openFolder()
 	if err != nil {
 		return err
 	}
-	now, err := os.Stat(to)
-	r.made = err != nil
-	if err == nil && now.Mode() == shared && top.mode != shared && r.hasFolder() && r.Prefix == "." {
-		if others, _ := os.ReadDir(to); len(others) > 0 { // a new tmpfs has this mode too
-			return fmt.Errorf("all users share %s, and it would get the owner and mode of the source: name a new folder in it", to)
-		}
-	}
-	if !r.single {
-		err = MakeDestination(to)
-	} else if err != nil || !now.IsDir() {
-		if !strings.HasSuffix(r.To, "/") {
-			to, r.rename = filepath.Split(to)
-		}
-		err = os.MkdirAll(to, 0o755) // the file itself is private
-	}
+	root, err := newHandle(folder)
 	if err != nil {
 		return err
 	}
-	root, err := openHandle(to)
-	if err != nil {
-		return err
+	if r.wouldTakeShared(root, top) {
+		defer root.close()
+		return fmt.Errorf("all users share %s, and it would get the owner and mode of the source: name a new folder in it", root.Name())
 	}
 	r.root = newFolders(root)
 	if f := r.noteVolume(root); f != nil {
@@ -143,6 +129,40 @@ func (r *restore) open(top file) error {
 		_ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 	}
 	return nil
+}
+
+// openFolder opens the destination, or the folder above it for a single file. It creates missing folders.
+func (r *restore) openFolder() (*os.File, error) {
+	to, err := filepath.Abs(r.To)
+	if err != nil {
+		return nil, err
+	}
+	now, err := safepath.Stat(to)
+	if refused := safepath.Refusal(err); refused != nil {
+		return nil, refused
+	}
+	r.made = err != nil
+	if !r.single {
+		return MakeDestination(to)
+	}
+	isFolder := err == nil && now.IsDir() || strings.HasSuffix(r.To, "/")
+	if !isFolder {
+		to, r.rename = filepath.Split(to)
+	}
+	return safepath.MkdirAll(to, 0o755) // the file itself is private
+}
+
+// wouldTakeShared reports whether the restore would give a folder such as /tmp the attributes of the top folder.
+func (r *restore) wouldTakeShared(root handle, top file) bool {
+	const shared = fs.ModeDir | fs.ModeSticky | 0o777
+	if top.mode == shared || !r.hasFolder() || r.Prefix != "." {
+		return false
+	}
+	if now, err := root.Stat(); err != nil || now.Mode() != shared {
+		return false
+	}
+	others, _ := root.names() // a new tmpfs has this mode too
+	return len(others) > 0
 }
 
 // hasFolder reports whether the source is a folder, whose attributes the destination gets.
@@ -155,17 +175,19 @@ func (r *restore) close() {
 	}
 }
 
-// MakeDestination creates a private folder for a restore, unless it exists. Missing folders above it are not private,
-// because its later owner must be able to enter them.
-func MakeDestination(folder string) error {
-	err := os.MkdirAll(filepath.Dir(filepath.Clean(folder)), 0o755)
-	if err == nil {
-		err = os.MkdirAll(folder, 0o700)
-	}
+// MakeDestination opens a folder for a restore like safepath.OpenFolder. If it is missing, it is created as a private
+// folder. Missing folders above it are not private, because its later owner must be able to enter them.
+func MakeDestination(path string) (*os.File, error) {
+	parent, err := safepath.MkdirAll(filepath.Dir(filepath.Clean(path)), 0o755)
 	if err != nil {
-		return fmt.Errorf("create the destination: %w", err)
+		return nil, fmt.Errorf("create the destination: %w", err)
 	}
-	return nil
+	defer func() { _ = parent.Close() }()
+	folder, err := safepath.MkdirAll(path, 0o700)
+	if err != nil {
+		return nil, fmt.Errorf("create the destination: %w", err)
+	}
+	return folder, nil
 }
 
 // noteVolume remembers the file system of a folder, and returns an open folder of it, or nil.

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // device receives the only file of a recovery point. It is overwritten in place.
@@ -26,7 +28,7 @@ func (r *Repository) restoreDevice(ctx context.Context, p Point, o RestoreOption
 	if !o.Overwrite {
 		return Restored{}, fmt.Errorf("%s is %w", o.To, ErrDevice)
 	}
-	f, err := os.OpenFile(o.To, os.O_RDWR|os.O_EXCL, 0)
+	f, err := safepath.Open(o.To, os.O_RDWR|os.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {
 		return Restored{}, fmt.Errorf("%w: %s is mounted or in use", ErrUnfit, o.To)
 	}

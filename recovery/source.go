@@ -7,9 +7,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"syscall"
 	"time"
 
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store/exclude"
 )
 
@@ -55,15 +56,12 @@ func Output(name string, output io.ReadCloser, position string, finish func(cont
 // OpenSource returns an error if the source cannot be read, or ErrEmpty.
 func OpenSource(path string) (Source, error) {
 	s := Source{}
-	var err error
-	if s.path, err = filepath.EvalSymlinks(path); err != nil {
-		return s, fmt.Errorf("source is unreadable: %w", err)
-	}
-	f, err := os.Open(s.path)
+	f, err := safepath.Open(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would block
 	if err != nil {
 		return s, fmt.Errorf("source is unreadable: %w", err)
 	}
 	defer func() { _ = f.Close() }()
+	s.path = safepath.RealPath(f)
 	if s.info, err = f.Stat(); err != nil {
 		return s, fmt.Errorf("source is unreadable: %w", err)
 	}

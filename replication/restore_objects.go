@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -75,16 +76,12 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (objects
 		}
 		return d.Open(Location{Name: name, Settings: settings, Prefix: folder})
 	}
-	if err := recovery.MakeDestination(to); err != nil {
-		return objects.Place{}, err
-	}
-	path, err := filepath.Abs(to)
-	if err == nil {
-		path, err = filepath.EvalSymlinks(path)
-	}
+	made, err := recovery.MakeDestination(to)
 	if err != nil {
 		return objects.Place{}, err
 	}
+	defer made.Close()
+	path := safepath.RealPath(made)
 	locations := d.Stores()
 	for name, settings := range stores {
 		locations = append(locations, Location{Name: name, Settings: settings})
@@ -101,15 +98,15 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (objects
 // folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes
 // root under the path of a bind mount.
 func folderIn(root, path string) (folder string, inside bool) {
-	top, err := os.Stat(root)
+	top, err := safepath.Stat(root)
 	if err != nil {
 		return "", false // a bucket, or a directory of another host
 	}
 	for {
-		if info, err := os.Stat(path); err == nil && os.SameFile(info, top) {
+		if info, err := safepath.Stat(path); err == nil && os.SameFile(info, top) {
 			return folder, true
 		}
-		if path == "/" {
+		if path == filepath.Dir(path) {
 			return "", false
 		}
 		folder = filepath.Base(path) + "/" + folder
