@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // MaxRestores is the number of datasets that a node restores at the same time for runs of plans, and for each drill.
@@ -99,8 +98,11 @@ func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *transfer.
 // replacedBy returns the path of the place beside which a directory is prepared, or "".
 func (d Dataset) replacedBy(dir string) string {
 	for _, place := range d.Places() {
-		resolved, _ := filepath.EvalSymlinks(place.Path) // it may not exist
-		if resolved != "" && (strings.HasPrefix(dir, resolved+".") || strings.HasPrefix(dir, place.Path+".")) {
+		resolved, err := safepath.Resolve(place.Path)
+		if err != nil {
+			resolved = place.Path // its reader names a refused link
+		}
+		if strings.HasPrefix(dir, resolved+".") || strings.HasPrefix(dir, place.Path+".") {
 			return resolved
 		}
 	}
@@ -145,7 +147,8 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base rec
 	if damage := end(); err != nil {
 		return Prepared{}, cmp.Or(damage, err)
 	}
-	result := Prepared{LastCommit: done.LastCommit, Size: treeSize(dir)}
+	size, _ := safepath.Size(ctx, dir) // it is only shown
+	result := Prepared{LastCommit: done.LastCommit, Size: size}
 	var log RestoredDatabase
 	switch log.check(done, c.Until, stateFor(c.Until, stored.list, state)); log.Log {
 	case LogPartial:
@@ -159,17 +162,4 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base rec
 		result.warn("unlogged tables are empty")
 	}
 	return result, nil
-}
-
-// treeSize returns the size of the files below a folder.
-func treeSize(dir string) (size int64) {
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			if info, err := e.Info(); err == nil {
-				size += info.Size()
-			}
-		}
-		return nil
-	})
-	return size
 }

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -449,7 +450,7 @@ func (b *binlog) next() (string, error) {
 }
 
 func readAt(path string, offset uint64, most int64) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := bounded.Open(path, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -27,6 +28,7 @@ import (
 type serverDirectory struct {
 	path, server string              // server is the program
 	owner        *syscall.Credential // nil unless root restores
+	files        *staged             // the open directory, because its server can plant links; nil until it exists
 }
 
 const (
@@ -71,7 +73,7 @@ func checkDirectory(path string, files bool) (d serverDirectory, err error) {
 	if err := installed(programs...); err != nil {
 		return d, err
 	}
-	d.owner, err = serverOwner("", new(mariaDB))
+	d.owner, err = serverOwner(nil, new(mariaDB))
 	return d, err
 }
 
@@ -91,8 +93,13 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		return done, err
 	}
 	defer root.close()
-	if r.Base = base; files {
-		from, err = unpackFiles(ctx, base, d.path)
+	d.files = &staged{dataDirectory: root, path: d.path, owner: d.owner}
+	if err := d.files.give("."); err != nil {
+		return done, err
+	}
+	r.Base = base
+	if files {
+		from, err = d.unpackFiles(ctx, base)
 		r.Base = strings.NewReader("")
 	} else {
 		err = d.install(ctx)
@@ -114,7 +121,7 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 
 // inUse reports whether a server runs in the directory. An operator may have started it in an unfinished restore.
 func (d serverDirectory) inUse() bool {
-	f, err := os.Open(filepath.Join(d.path, "aria_log_control"))
+	f, err := bounded.Open(filepath.Join(d.path, "aria_log_control"), os.O_RDONLY, 0)
 	if err != nil {
 		return false
 	}
@@ -123,32 +130,28 @@ func (d serverDirectory) inUse() bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// install creates the files of a server without databases.
-func (d serverDirectory) install(ctx context.Context) error {
-	return runProgram(exec.CommandContext(ctx, "mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir="+d.path, "--tmpdir="+d.path), nil)
+// asOwner returns a command that runs as the user of the server. It gets the directory by its path,
+// so root would follow the links of that user.
+func (d serverDirectory) asOwner(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Dir = d.path
+	cmd.Env = append(os.Environ(), "TMPDIR="+d.path) // that of root may be private
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: d.owner}
+	return cmd
 }
 
-// configure writes the settings, and gives all files to the user of the server.
+// install creates the files of a server without databases.
+func (d serverDirectory) install(ctx context.Context) error {
+	return runProgram(d.asOwner(ctx, "mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir="+d.path, "--tmpdir="+d.path), nil)
+}
+
+// configure writes the settings.
 func (d serverDirectory) configure() error {
-	settings, err := os.ReadFile(filepath.Join(d.path, "backup-my.cnf")) // the layout of the files, such as the page size
+	settings, err := d.files.ReadFile("backup-my.cnf") // the layout of the files, such as the page size
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(d.path, restoredSettings), append(settings, "\n[mysqld]"+isolated...), 0o600); err != nil {
-		return err
-	}
-	return d.chown(d.path)
-}
-
-func (d serverDirectory) chown(path string) error {
-	if d.owner == nil {
-		return nil
-	}
-	uid, gid := int(d.owner.Uid), int(d.owner.Gid)
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	return filepath.WalkDir(path, func(path string, _ os.DirEntry, err error) error { return cmp.Or(err, os.Lchown(path, uid, gid)) })
+	return d.files.put(restoredSettings, string(settings)+"\n[mysqld]"+isolated)
 }
 
 // command returns the program and the arguments of the server.
@@ -176,14 +179,14 @@ func lastStatements() []string {
 
 // serve runs the server while a function uses it. The passwords of the backup are unknown, so it has an account for that time.
 func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) error {
-	password, script := rand.Text(), filepath.Join(d.path, "restore.sql")
-	text := fmt.Sprintf(createAccount, restoreAccount, password)
-	defer func() { _ = os.Remove(script) }()
-	if err := cmp.Or(os.WriteFile(script, []byte(text), 0o600), d.chown(script)); err != nil {
+	const script = "restore.sql"
+	password := rand.Text()
+	defer func() { _ = d.files.Remove(script) }()
+	if err := d.files.put(script, fmt.Sprintf(createAccount, restoreAccount, password)); err != nil {
 		return err
 	}
 	// A clean shutdown writes everything to the disk.
-	args := append(d.command(), "--init-file="+script, "--innodb-flush-log-at-trx-commit=0")
+	args := append(d.command(), "--init-file="+filepath.Join(d.path, script), "--innodb-flush-log-at-trx-commit=0")
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var messages bytes.Buffer
 	// The server ends if the restore is killed. It would lose that signal if it changed its user itself.
@@ -200,7 +203,7 @@ func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) er
 	err := server.session(running, use, lastStatements()...)
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	if failed := <-exit; failed != nil && ctx.Err() == nil {
-		log, _ := os.ReadFile(filepath.Join(d.path, "restore.log"))
+		log, _ := d.files.ReadFile("restore.log")
 		return fmt.Errorf("mariadbd: %w: %s", failed, lastLines(messages.String()+string(log)))
 	}
 	return err

@@ -10,8 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"sync"
@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -49,7 +50,10 @@ func (m *mariaDB) localStream(ctx context.Context, client *sql.DB) (string, erro
 	if errors.Is(unix.Access(path, unix.R_OK), os.ErrPermission) { // like mariadb-backup
 		return "", fmt.Errorf("this node may not read %s: on the host of the server, install the drop-in mariadb-backup.conf", path)
 	}
-	header, _ := readAt(path, 0, 13)
+	header, err := readAt(path, 0, 13)
+	if refused := safepath.Refusal(err); refused != nil {
+		return "", refused
+	}
 	if len(header) < 13 || m.streamOfHeader(header, file) != stream {
 		return "", errors.New("the server is on another host")
 	}
@@ -174,34 +178,34 @@ func (g lockGuard) Write(p []byte) (int, error) {
 }
 
 // unpackFiles restores the output of mariadb-backup to an empty directory, and returns its position in the log.
-func unpackFiles(ctx context.Context, base io.Reader, dir string) (logPosition, error) {
-	unpack := exec.CommandContext(ctx, "mbstream", "--extract", "--directory="+dir)
+func (d serverDirectory) unpackFiles(ctx context.Context, base io.Reader) (logPosition, error) {
+	unpack := d.asOwner(ctx, "mbstream", "--extract", "--directory="+d.path)
 	unpack.Stdin = base
 	if err := runProgram(unpack, nil); err != nil {
 		return logPosition{}, err
 	}
 	// Such a link leads to a table of the live server. The copy of the table is beside the link.
-	err := filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
+	err := fs.WalkDir(d.files.FS(), ".", func(path string, _ os.DirEntry, err error) error {
 		if err == nil && filepath.Ext(path) == ".isl" {
-			err = os.Remove(path)
+			err = d.files.Remove(path)
 		}
 		return err
 	})
 	if err != nil {
 		return logPosition{}, err
 	}
-	prepare := exec.CommandContext(ctx, "mariadb-backup", "--no-defaults", "--prepare", "--target-dir="+dir)
+	prepare := d.asOwner(ctx, "mariadb-backup", "--no-defaults", "--prepare", "--target-dir="+d.path)
 	if err := runProgram(prepare, nil); err != nil {
 		return logPosition{}, fmt.Errorf("%w\nmariadb-backup must have the version of the server that was copied", err)
 	}
-	return positionOfFiles(dir)
+	return positionOfFiles(d.files.Root)
 }
 
 // positionOfFiles returns the position in the log at which mariadb-backup has made the copy in a directory.
-func positionOfFiles(dir string) (logPosition, error) {
-	info, err := os.ReadFile(filepath.Join(dir, "xtrabackup_binlog_info"))
+func positionOfFiles(dir *os.Root) (logPosition, error) {
+	info, err := dir.ReadFile("xtrabackup_binlog_info")
 	if errors.Is(err, os.ErrNotExist) { // since 11.1
-		info, err = os.ReadFile(filepath.Join(dir, "mariadb_backup_binlog_info"))
+		info, err = dir.ReadFile("mariadb_backup_binlog_info")
 	}
 	if err != nil {
 		return logPosition{}, err

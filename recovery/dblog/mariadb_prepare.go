@@ -17,6 +17,8 @@ import (
 	"syscall"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 func (*mariaDB) serverUser() string { return "mysql" }
@@ -103,7 +105,7 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 	if err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
-	done, err = m.eachFile(ctx, r, from, r.To, func(f *os.File, offset uint64) error {
+	done, err = m.eachFile(ctx, r, from, safepath.Name(dir.lock), func(f *os.File, offset uint64) error {
 		d.Offsets = append(d.Offsets, offset)
 		_, err := f.Seek(0, io.SeekStart)
 		return cmp.Or(err, write(d.Root, stagedLog(len(d.Offsets)-1), 0o600, f))
@@ -132,7 +134,7 @@ func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	if err != nil {
 		return logPosition{}, err
 	}
-	return positionOfFiles(d.path)
+	return positionOfFiles(d.Root)
 }
 
 // startMariaDB starts a server with an account that has all privileges. It runs no jobs, and writes only to its directory.

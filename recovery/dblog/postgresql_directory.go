@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // The control file has the name unfinished until a restore is complete. So no server can start with a part of the data, or
@@ -24,10 +27,12 @@ type dataDirectory struct {
 // unfinished restore, which is deleted.
 func newDataDirectory(path string, size int64) (_ dataDirectory, err error) {
 	var d dataDirectory
-	if err := os.MkdirAll(path, 0o755); err != nil { // the server's user must be able to enter the folders above
+	made, err := safepath.MkdirAll(path, 0o755) // the server's user must be able to enter the folders above
+	if err != nil {
 		return d, err
 	}
-	if d.Root, err = os.OpenRoot(path); err != nil {
+	defer func() { _ = made.Close() }()
+	if d.Root, err = safepath.OpenRoot(path); err != nil {
 		return d, err
 	}
 	if d.lock, err = d.Open("."); err == nil {
@@ -38,6 +43,9 @@ func newDataDirectory(path string, size int64) (_ dataDirectory, err error) {
 	}
 	return d, err
 }
+
+// Name returns the path for messages.
+func (d dataDirectory) Name() string { return filepath.Clean(d.Root.Name()) }
 
 func (d dataDirectory) prepare(size int64) error {
 	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) { // NFS may have no locks

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -18,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 func (*postgreSQL) serverUser() string { return "postgres" }
@@ -47,12 +47,15 @@ func (*postgreSQL) inspect(dir string) (found Installation) {
 	slices.Sort(found.Versions)
 	text, _ := readAt(filepath.Join(dir, "PG_VERSION"), 0, 8) // it may be missing
 	found.Present = string(firstNumber.Find(text))
-	for _, pattern := range []string{"pg_wal", "pg_tblspc/*"} {
-		names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
-		for _, name := range names {
-			if _, err := os.Readlink(filepath.Join(dir, name)); err == nil && len(found.Linked) < 4 { // it is in the node report
-				found.Linked = append(found.Linked, name)
-			}
+	root, err := safepath.OpenRoot(dir)
+	if err != nil {
+		return found // it may be missing, and the caller reports a refused link
+	}
+	defer func() { _ = root.Close() }()
+	tablespaces, _ := fs.Glob(root.FS(), "pg_tblspc/*") // the pattern is valid
+	for _, name := range append([]string{"pg_wal"}, tablespaces...) {
+		if _, err := root.Readlink(name); err == nil && len(found.Linked) < 4 { // it is in the node report
+			found.Linked = append(found.Linked, name)
 		}
 	}
 	return found

@@ -21,6 +21,8 @@ import (
 
 	"github.com/jackc/pglogrepl"
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // Restore creates a data directory from a base backup and the log. When the server starts, it recovers all transactions that
@@ -363,7 +365,7 @@ func startCommand(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
+	text, err := bounded.ReadFile(filepath.Join(dir, "PG_VERSION"), 1<<10)
 	if err != nil {
 		return "", err
 	}

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 const mainConfig, autoConfig = "postgresql.conf", "postgresql.auto.conf"
@@ -160,7 +160,10 @@ func (d *staged) configureService(ctx context.Context, present string) (warnings
 // hostConfiguration returns the settings and certificates in a data directory, by the names of their files.
 func hostConfiguration(dir string) (map[string]string, error) {
 	files := map[string]string{}
-	root, err := os.OpenRoot(dir)
+	root, err := safepath.OpenRoot(dir)
+	if refused := safepath.Refusal(err); refused != nil {
+		return nil, refused
+	}
 	if err != nil {
 		return files, nil // there is none
 	}

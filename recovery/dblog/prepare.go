@@ -20,6 +20,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // preparer makes data directories for the service of a host, and for drills. The exported functions explain its methods.
@@ -71,7 +72,7 @@ func openStaged(path string) (d *staged, err error) {
 	if d.path, err = filepath.Abs(path); err != nil {
 		return nil, err
 	}
-	if d.Root, err = os.OpenRoot(path); err != nil {
+	if d.Root, err = safepath.OpenRoot(path); err != nil {
 		return nil, err
 	}
 	var text []byte
@@ -90,7 +91,11 @@ func (d *staged) acquire(engine preparer) (err error) {
 	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		return fmt.Errorf("another restore is writing to %s", d.path)
 	}
-	d.owner, err = serverOwner(d.path, engine)
+	dir, err := d.lock.Stat()
+	if err != nil {
+		return err
+	}
+	d.owner, err = serverOwner(dir, engine)
 	return err
 }
 
@@ -128,14 +133,15 @@ func (d *staged) removeMatches(patterns ...string) (err error) {
 }
 
 // serverOwner returns the user as whom root runs a server: the owner of a directory, or else the usual user of the engine.
-// The names in a backup don't count, because they could select any user of this host.
-func serverOwner(dir string, engine preparer) (*syscall.Credential, error) {
+// The names in a backup don't count, because they could select any user of this host. dir is nil if there is none.
+func serverOwner(dir fs.FileInfo, engine preparer) (*syscall.Credential, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}
-	var s unix.Stat_t
-	if unix.Stat(dir, &s) == nil && s.Uid != 0 {
-		return &syscall.Credential{Uid: s.Uid, Gid: s.Gid}, nil
+	if dir != nil {
+		if s := dir.Sys().(*syscall.Stat_t); s.Uid != 0 {
+			return &syscall.Credential{Uid: s.Uid, Gid: s.Gid}, nil
+		}
 	}
 	u, err := user.Lookup(engine.serverUser())
 	if err != nil {
@@ -156,7 +162,11 @@ func Fetch(ctx context.Context, engine database.Engine, log Log, r Restore, pres
 	if r.To, err = filepath.Abs(r.To); err != nil {
 		return done, err
 	}
-	owner, err := serverOwner(present, server)
+	replaced, err := safepath.Stat(present) // it may be missing
+	if refused := safepath.Refusal(err); refused != nil {
+		return done, refused
+	}
+	owner, err := serverOwner(replaced, server)
 	if err != nil {
 		return done, err
 	}
