@@ -256,6 +256,9 @@ func (r *restores) obstacles(s Restore, status policy.Status) (list []words.Obst
 	}
 	if at := r.stored(s); r.run.Planned() && slices.Contains([]replication.Condition{replication.Blocked, replication.Failing, replication.Paused}, at.Condition) {
 		cause := fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition)
+		if at.Reason != "" { // such as a refused link in the path of the source
+			cause += " (" + at.Reason + ")"
+		}
 		list = append(list, words.NewObstacle(cause, "see pharos replication status "+d.Name))
 	}
 	return words.Each(list, func(o words.Obstacle) words.Obstacle { return o.Of(Instance{d.Name, r.run.To}.String()) })

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // Destination has the facts about a path that decide whether a node can restore a dataset beside it, and replace it.
@@ -24,6 +26,7 @@ type Destination struct {
 	MountPoint bool   `json:"mount_point,omitempty"`
 	Device     bool   `json:"device,omitempty"`
 	Unwritable string `json:"unwritable,omitempty"` // the error of the folder above the path
+	Link       string `json:"link,omitzero"`        // the cause for which a link in the path is refused
 	Key        string `json:"key,omitempty"`        // fingerprint
 	KeyError   string `json:"key_error,omitempty"`
 	// Chown reports that the node can give files to any owner. Otherwise, it can only to Owners, such as "33:33".
@@ -43,10 +46,7 @@ func (d Dataset) InspectDestination(path string) Destination {
 	for _, group := range words.Unique(append([]int{os.Getegid()}, groups[:min(len(groups), 32)]...)) {
 		t.Owners = append(t.Owners, fmt.Sprintf("%d:%d", os.Geteuid(), group))
 	}
-	info, err := os.Stat(path)
-	if err == nil {
-		t.Device, t.MountPoint = info.Mode()&fs.ModeDevice != 0, isMountPoint(path)
-	}
+	info, err := t.inspectPath(path)
 	if d.Points == nil {
 		return t
 	}
@@ -62,29 +62,53 @@ func (d Dataset) InspectDestination(path string) Destination {
 	return t
 }
 
+// inspectPath notes the reasons why a path can't be renamed, and describes its file.
+func (t *Destination) inspectPath(path string) (fs.FileInfo, error) {
+	f, err := safepath.Open(path, unix.O_PATH, 0)
+	if refused, is := errors.AsType[*safepath.LinkError](err); is {
+		t.Link = fmt.Sprintf("%.500s", words.OneLine(refused.Cause())) // another user has chosen its text
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	t.Device = info.Mode()&fs.ModeDevice != 0
+	t.MountPoint = isMountPoint(f)
+	return info, nil
+}
+
 // inspectFolder notes the rights and the space in a folder, or in the nearest folder above it that exists.
 func (t *Destination) inspectFolder(folder string) {
 	const zfs = 0x2FC12FC1
 	var disk unix.Statfs_t
-	err := unix.Statfs(folder, &disk)
-	for err == unix.ENOENT && folder != filepath.Dir(folder) {
+	f, err := safepath.OpenFolder(folder)
+	for errors.Is(err, fs.ErrNotExist) && folder != filepath.Dir(folder) {
 		folder = filepath.Dir(folder)
-		err = unix.Statfs(folder, &disk)
+		f, err = safepath.OpenFolder(folder)
+	}
+	if err == nil {
+		defer f.Close()
+		err = unix.Fstatfs(int(f.Fd()), &disk)
 	}
 	if err == nil {
 		kind := uint32(disk.Type)
 		t.Free, t.Compresses = disk.Bavail*uint64(disk.Bsize), kind == zfs || kind == unix.BTRFS_SUPER_MAGIC || disk.Blocks == 0
-		err = unix.Faccessat(unix.AT_FDCWD, folder, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
+		err = unix.Faccessat(unix.AT_FDCWD, safepath.Name(f), unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 	}
-	if err != nil {
-		t.Unwritable = folder + ": " + err.Error()
+	if number, is := errors.AsType[unix.Errno](err); is { // inspectPath notes a refused link
+		t.Unwritable = folder + ": " + number.Error()
 	}
 }
 
 // isMountPoint also finds bind mounts, which have the device of their parent.
-func isMountPoint(path string) bool {
+func isMountPoint(f *os.File) bool {
 	var own, parent unix.Statx_t
-	if unix.Statx(unix.AT_FDCWD, path, 0, 0, &own) != nil || unix.Statx(unix.AT_FDCWD, filepath.Dir(path), 0, 0, &parent) != nil {
+	above := filepath.Dir(safepath.RealPath(f))
+	if unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, 0, &own) != nil || unix.Statx(unix.AT_FDCWD, above, 0, 0, &parent) != nil {
 		return false
 	}
 	if own.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 {
@@ -101,6 +125,10 @@ func hasCapability(capability int) bool {
 
 // Obstacles returns the reasons why a state can't be restored at the destination. They are vital if the restore would fail.
 func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
+	if t.Link != "" { // the other facts about the path are not known
+		refused := words.NewObstacle(t.Link, new(safepath.LinkError).Remedy()).VitalIf(true)
+		return append([]words.Obstacle{refused}, t.KeyObstacles(c)...)
+	}
 	add := func(found, vital bool, cause, next string) {
 		if found {
 			all = append(all, words.NewObstacle(cause, next).VitalIf(vital))

@@ -3,13 +3,16 @@ package restorer
 import (
 	"cmp"
 	"context"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -23,7 +26,7 @@ func (p *place) inspect(ctx context.Context) {
 		if want.target() == "" {
 			continue
 		}
-		path, _ := resolve(want.at.Path) // the inspection reports a loop of links
+		path, _ := safepath.Resolve(want.at.Path) // the inspection reports a refused link
 		facts := p.r.inspect(want.dataset, cmp.Or(path, want.at.Path, p.r.folder))
 		if want.dataset.Machine() != nil {
 			facts = replication.Destination{Key: facts.Key, KeyError: facts.KeyError}
@@ -63,15 +66,21 @@ const maxFormer = 50
 
 // formerPaths returns the paths of the data that restores to a configured path have replaced.
 func formerPaths(configured string) []string {
-	path, _ := resolve(configured)
-	if path == "" {
+	path, err := safepath.Resolve(configured)
+	if err != nil {
+		return nil // inspect reports a path that can't be used
+	}
+	folder, err := safepath.Open(filepath.Dir(path), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
 		return nil
 	}
-	entries, _ := os.ReadDir(filepath.Dir(path)) // inspect reports a folder that can't be used
+	defer folder.Close()
+	names, _ := folder.Readdirnames(0)
+	slices.Sort(names)
 	var paths []string
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), filepath.Base(path)+formerInfix) {
-			paths = append(paths, filepath.Join(filepath.Dir(path), e.Name()))
+	for _, name := range names {
+		if strings.HasPrefix(name, filepath.Base(path)+formerInfix) {
+			paths = append(paths, filepath.Join(filepath.Dir(path), name))
 		}
 	}
 	return paths[:min(len(paths), maxFormer)]
@@ -79,16 +88,7 @@ func formerPaths(configured string) []string {
 
 // sizeOf returns the size of the files in a tree, or nil if a part can't be read.
 func sizeOf(ctx context.Context, path string) *int64 {
-	var size int64
-	err := filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			var info fs.FileInfo
-			if info, err = e.Info(); err == nil {
-				size += info.Size()
-			}
-		}
-		return cmp.Or(err, ctx.Err())
-	})
+	size, err := safepath.Size(ctx, path)
 	if err != nil {
 		return nil
 	}

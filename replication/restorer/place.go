@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -176,12 +177,13 @@ func (p *place) begin(want desired) error {
 	if m := want.dataset.Machine(); m != nil {
 		return p.beginMachine(want, m)
 	}
-	path, err := resolve(want.at.Path)
+	// A link usually leads to another volume, where the restored data belongs too.
+	path, err := safepath.Resolve(want.at.Path)
 	if err != nil {
 		return err
 	}
 	j := journal{Run: want.task.Run, Choice: want.task.Choice, Configured: want.at.Path, Path: path, Phase: Preparing}
-	if err := removeAll(j.prepared()); err != nil { // its journal is lost, so its content is not known
+	if err := safepath.RemoveAll(j.prepared()); err != nil { // its journal is lost, so its content is not known
 		return err
 	}
 	return p.save(j)
@@ -235,7 +237,7 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 			p.log.Error("the user of the path may still be stopped", "run", j.Run, "error", err)
 		}
 	}
-	discard := func(context.Context) error { return removeAll(j.prepared()) }
+	discard := func(context.Context) error { return safepath.RemoveAll(j.prepared()) }
 	if j.Machine != nil {
 		discard = p.discardMachine
 	}

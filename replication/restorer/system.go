@@ -3,14 +3,15 @@ package restorer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // system has the operations that tests interrupt.
@@ -24,60 +25,25 @@ type system struct {
 
 func realSystem() system {
 	run := func(ctx context.Context, argv []string) (string, error) { return bounded.Program{Argv: argv}.Run(ctx) }
-	return system{replication.Dataset.Prepare, replication.Dataset.InspectDestination, run, os.Rename, syncPath}
+	return system{replication.Dataset.Prepare, replication.Dataset.InspectDestination, run, safepath.Rename, syncPath}
 }
 
 func syncPath(path string) error {
-	f, err := os.Open(path)
+	f, err := safepath.Open(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a pipe would block
 	if err != nil {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
 }
 
+// exists reports whether a folder has an entry, which may be a link.
 func exists(path string) (bool, error) {
-	_, err := os.Lstat(path)
+	f, err := safepath.Open(path, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return err == nil, err
-}
-
-// maxLinks is the limit of Linux for symbolic links in a path.
-const maxLinks = 40
-
-// resolve follows a path that is a symbolic link, also to a target that is missing. Such a link usually leads to
-// another volume, where the restored data belongs too.
-func resolve(path string) (string, error) {
-	for range maxLinks {
-		target, err := os.Readlink(path)
-		if err != nil {
-			return path, nil // it is no link
-		}
-		dir, err := filepath.EvalSymlinks(filepath.Dir(path)) // the target may begin with ".."
-		if err != nil {
-			return "", err
-		}
-		if path = filepath.Clean(target); !filepath.IsAbs(target) {
-			path = filepath.Join(dir, target)
-		}
+	if err != nil {
+		return false, err
 	}
-	return "", fmt.Errorf("%s: too many symbolic links", path)
-}
-
-// removeAll removes a tree, also if it has restored folders that their owner may not change.
-func removeAll(path string) error {
-	if os.RemoveAll(path) == nil {
-		return nil
-	}
-	if parent, err := os.OpenRoot(filepath.Dir(path)); err == nil { // no link may lead the changes elsewhere
-		defer parent.Close()
-		_ = fs.WalkDir(parent.FS(), filepath.Base(path), func(name string, e fs.DirEntry, _ error) error {
-			if e != nil && e.IsDir() {
-				_ = parent.Chmod(name, 0o700) // the removal reports the errors
-			}
-			return nil
-		})
-	}
-	return os.RemoveAll(path)
+	return true, f.Close()
 }
