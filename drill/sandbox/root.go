@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // Program is the path of this program inside. It is a copy, so that no process there has a handle
@@ -141,14 +143,28 @@ func (t *tree) mirror(dir string) (failed error) {
 func (t *tree) overlay(dir string) error {
 	var layers []string // by descriptor, because a path may contain the separators of options
 	for _, path := range []string{dir, t.root + emptyLayer} {
-		fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		layer, err := openWithoutLinks(path, unix.O_DIRECTORY)
 		if err != nil {
-			return &fs.PathError{Op: "open", Path: path, Err: err}
+			return err
 		}
-		defer unix.Close(fd)
-		layers = append(layers, "/proc/self/fd/"+strconv.Itoa(fd))
+		defer layer.Close()
+		layers = append(layers, safepath.Name(layer))
 	}
 	return t.mountNew("overlay", dir, unix.MS_RDONLY|unix.MS_NODEV, "lowerdir="+strings.Join(layers, ":"))
+}
+
+// openWithoutLinks opens a file of the host with O_PATH. A link that has taken its place could lead
+// to a hidden path. safepath can't judge that link, because all other users have one number here.
+func openWithoutLinks(path string, flag int) (*os.File, error) {
+	f, err := os.OpenFile(path, unix.O_PATH|flag, 0)
+	if err != nil {
+		return nil, err
+	}
+	if safepath.RealPath(f) != path {
+		f.Close()
+		return nil, fmt.Errorf("%s: found a symbolic link in the path, expected none", path)
+	}
+	return f, nil
 }
 
 // show adds the files that are missing.
@@ -198,9 +214,14 @@ func (t *tree) writeHosts(hosts map[string]netip.Addr) error {
 
 // link creates the symbolic links that are possible. It begins with the deepest, so that none is made through another.
 func (t *tree) link(links map[string]string, data string) {
+	root, err := os.OpenRoot(t.root) // a link of the host that the tree shows must not lead out of it
+	if err != nil {
+		return
+	}
+	defer root.Close()
 	for _, path := range slices.Backward(slices.Sorted(maps.Keys(links))) {
-		if os.MkdirAll(filepath.Dir(t.root+path), 0o755) == nil {
-			_ = os.Symlink(filepath.Join(data, links[path]), t.root+path)
+		if root.MkdirAll("."+filepath.Dir(path), 0o755) == nil {
+			_ = root.Symlink(filepath.Join(data, links[path]), "."+path)
 		}
 	}
 }
@@ -278,14 +299,19 @@ func (t *tree) bind(dir, path string) error {
 
 // bindReadOnly makes a file of the host readable at the same path of the tree.
 func (t *tree) bindReadOnly(file string) error {
+	from, err := openWithoutLinks(file, 0)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
 	path := t.root + file
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o600)); err != nil {
 		return err
 	}
-	if err := mount(file, path, "", unix.MS_BIND, ""); err != nil {
+	if err := mount(safepath.Name(from), path, "", unix.MS_BIND, ""); err != nil {
 		return err
 	}
-	err := readOnly(path)
+	err = readOnly(path)
 	if err != nil {
 		_ = unix.Unmount(path, unix.MNT_DETACH) // mirror ignores the error, so the file must not stay writable
 	}
