@@ -80,7 +80,7 @@ var subjects = []subject{
 	{"checks", (*doctor).healthChecks},
 	{"databases", (*doctor).databases},
 	{"rebuild", (*doctor).rebuild},
-	{"stores", (*doctor).stores},
+	{"stores", (*doctor).storesAndLinks},
 	{"machines", (*doctor).machines},
 	{"plans", (*doctor).plans},
 	{"alarms", (*doctor).alarms},
