@@ -104,6 +104,7 @@ var mayImport = map[string][]string{
 
 	"integration/hypervisor": {"integration/lab/host", "integration/testkit"},
 	"integration/machines":   {},
+	"integration/symlinks":   {},
 
 	"integration/dnssec": {"integration/lab/host", "integration/testkit"},
 
@@ -149,6 +150,7 @@ var testsMayImport = map[string][]string{
 	"integration/links":     {"probe/link", "integration/lab/lab"},
 	"integration/dashboard": {"integration/lab/host", "internal/api"},
 	"integration/recovery":  {"integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication", "replication/transfer"},
+	"integration/symlinks":  {"store", "recovery", "replication/transfer"},
 	"integration/faults":    {"policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
