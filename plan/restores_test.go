@@ -329,7 +329,7 @@ func TestRestoreInPlaceBesideOtherRuns(t *testing.T) {
 	planOf := func(dataset string) Plan {
 		return Plan{Name: "p", From: []policy.SiteID{"a"}, To: "a", Services: []policy.ServiceID{"shop"}, Restorable: []replication.Dataset{{Name: dataset}}}
 	}
-	cfg := Config{Plans: []Plan{planOf("orders")}, Implied: []Plan{planOf("orders"), planOf("stock")}}
+	cfg := Config{Plans: []Plan{planOf("orders")}, Implied: []Implied{{Plan: planOf("orders")}, {Plan: planOf("stock")}}}
 	restore := func(name string, step Step) Run {
 		return Run{Request: Request{Plan: "restore-" + name, Dataset: name, Site: "a", Kind: Failover}, From: []policy.SiteID{"a"}, To: "a", State: Running, Step: step, Databases: []string{name}}
 	}
