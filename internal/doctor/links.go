@@ -21,7 +21,7 @@ func (d *doctor) links(ds replication.Dataset) {
 	if ds.Points == nil {
 		return
 	}
-	if d.copies(ds) && ds.Source.Dir != "" {
+	if d.copies(ds) && ds.Source.Dir != "" && ds.Points.Pre != nil { // source opens the other paths
 		d.link("source of "+ds.Name, ds.Source.Dir)
 	}
 	for _, place := range ds.Places() {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"syscall"
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
@@ -85,7 +86,7 @@ func (d *doctor) source(ds replication.Dataset) {
 }
 
 func (d *doctor) readPath(path string) Finding {
-	f, err := os.Open(path)
+	f, err := safepath.Open(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would block
 	if err != nil {
 		return d.unreadable(err)
 	}
@@ -96,7 +97,9 @@ func (d *doctor) readPath(path string) Finding {
 // unreadable returns the finding for a source on this host.
 func (d *doctor) unreadable(err error) Finding {
 	const remedy = "let the user of the node read it, or install a drop-in that gives the node CAP_DAC_READ_SEARCH"
-	switch {
+	switch refused, isLink := errors.AsType[*safepath.LinkError](err); {
+	case isLink: // no permission would help
+		return failed(refused.Cause(), refused.Remedy())
 	case !errors.Is(err, fs.ErrPermission):
 		return failed(err, "create or mount it, or correct its path")
 	case !d.running():
@@ -119,7 +122,6 @@ func (d *doctor) list(ctx context.Context, l replication.Location) Finding {
 	switch {
 	case err == nil:
 		return passed("%s can be listed", l.Name)
-	case errors.As(err, new(*safepath.LinkError)): // no permission would help
 	case l.Dir != "" && !store.Remote(at.Store) && errors.Is(err, fs.ErrPermission):
 		return d.unreadable(err)
 	}
