@@ -3,6 +3,8 @@ package appfolder
 import (
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 func TestObstacles(t *testing.T) {
@@ -22,6 +24,7 @@ func TestObstacles(t *testing.T) {
 		{"the folder of the node", wiki, State{Owner: "pharos", GivesAway: true}, "run chown -R www-data: /srv/images on b"},
 		{"the folder of root", State{Owner: "root", Application: "www-data"}, State{Owner: "root"}, "belongs to root"},
 		{"no capabilities", wiki, State{Owner: "www-data", Foreign: true}, "pharos systemd"},
+		{"a refused link", wiki, State{Refused: &safepath.LinkError{Link: "/srv/images", Target: "/etc", Placer: "www-data", Owner: "root"}}, "refused the link /srv/images"},
 		{"earlier copies", wiki, State{Owner: "www-data", Foreign: true, GivesAway: true, Withheld: "3"}, `such as "3"`},
 	} {
 		tc.source.Folder, tc.source.Node = Folder{"images", "city-a", "/srv/images"}, "a"
