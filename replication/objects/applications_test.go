@@ -90,7 +90,7 @@ func (g *gitServer) fsck(created int64) string {
 }
 
 func TestGitIsUsableAfterEachSettledRun(t *testing.T) {
-	tier.Soak(t, 5*time.Minute, tier.AlsoSystem, tier.Seeded)
+	tier.Soak(t, 12*time.Minute, tier.AlsoSystem, tier.Seeded)
 	g, runs, settled, damaged := startGitServer(t), tier.Size(30, 500), 0, 0
 	for run := range runs {
 		created := g.created.Load()
@@ -114,7 +114,7 @@ func TestGitIsUsableAfterEachSettledRun(t *testing.T) {
 // TestGitAfterInterruptedRuns ends each run at a random moment, as the loss of its source does. The
 // guide promises nothing for that copy, but the next complete run must repair it.
 func TestGitAfterInterruptedRuns(t *testing.T) {
-	tier.Soak(t, 2*time.Minute, tier.AlsoSystem, tier.Seeded)
+	tier.Soak(t, 4*time.Minute, tier.AlsoSystem, tier.Seeded)
 	g, runs, damaged := startGitServer(t), tier.Size(5, 100), 0
 	usual := 100 * time.Millisecond
 	for interrupted := 0; interrupted < runs && !t.Failed(); {
