@@ -219,7 +219,7 @@ func (d *Demo) do(ctx context.Context, out io.Writer, verb string, names []strin
 		return errors.New("this demo has no database, and so no customer")
 	case verb == "orders":
 		if d.faults.Load().none() { // so that the replicas are rebuilt after a restore, before the next failure
-			_ = await(ctx, recoverWithin, func() error { return d.eachNode(ctx, noRunProtects) })
+			_ = await(ctx, recoverWithin, func() error { return d.eachNode(ctx, canMoveAgain) })
 		}
 		return write(d.story(ctx, time.Time{}))
 	case verb == "drop-table":

@@ -166,11 +166,23 @@ func (d *Demo) whole(ctx context.Context, since time.Time) error {
 	})
 }
 
-// noRunProtects returns an error while a run that has moved the shop still makes its copies.
-func noRunProtects(_ faults, s api.Status) error {
+// canMoveAgain returns an error while a run that has moved the shop still makes its copies,
+// or the health checks have not yet found the replicas that it has rebuilt.
+func canMoveAgain(_ faults, s api.Status) error {
 	for _, run := range s.Runs {
 		if run.Restored() {
 			return fmt.Errorf("run %s has not ended", run.ID)
+		}
+	}
+	return endpointsUp(s)
+}
+
+func endpointsUp(s api.Status) error {
+	for _, service := range s.Decision.Services {
+		for _, e := range service.Endpoints {
+			if e.Health != policy.Up {
+				return fmt.Errorf("%s is %s", e.Addresses[0], e.Health)
+			}
 		}
 	}
 	return nil
@@ -182,12 +194,8 @@ func replicated(s api.Status, since time.Time) error {
 	if len(s.Runs) > 0 {
 		return fmt.Errorf("run %s has not ended", s.Runs[0].ID)
 	}
-	for _, service := range s.Decision.Services {
-		for _, e := range service.Endpoints {
-			if e.Health != policy.Up {
-				return fmt.Errorf("%s is %s", e.Addresses[0], e.Health)
-			}
-		}
+	if err := endpointsUp(s); err != nil {
+		return err
 	}
 	for _, db := range s.Databases {
 		var others []string
