@@ -9,12 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // MariaDB is MariaDB 10.11 or newer, with replication by global transaction IDs.
@@ -76,7 +77,7 @@ func ParseMariaDB(dsn string) (cfg *mysql.Config, ca string, err error) {
 	if ca == "" {
 		return cfg, "", nil
 	}
-	text, err := os.ReadFile(ca)
+	text, err := bounded.ReadFile(ca, maxDSNFile)
 	if err != nil {
 		return nil, "", fmt.Errorf("ssl_ca: %w", err)
 	}

@@ -4,10 +4,10 @@ import "testing"
 
 func TestParseMariaDB(t *testing.T) {
 	for dsn, want := range map[string]string{
-		"pharos:a?b&c@tcp(10.1.0.20:3306)/":                        "",
-		"pharos:pw@tcp(10.1.0.20:3306)/?ssl_ca=/there/is/none":     "ssl_ca: open /there/is/none: no such file or directory",
-		"pharos:pw@tcp(10.1.0.20:3306)/?tls=true&ssl_ca=/dev/null": "ssl_ca: found no certificate in /dev/null",
-		"pharos:pw@tcp(10.1.0.20:3306)":                            errMariaDSN.Error(),
+		"pharos:a?b&c@tcp(10.1.0.20:3306)/":                          "",
+		"pharos:pw@tcp(10.1.0.20:3306)/?ssl_ca=/there/is/none":       "ssl_ca: open /there/is/none: no such file or directory",
+		"pharos:pw@tcp(10.1.0.20:3306)/?tls=true&ssl_ca=/etc/passwd": "ssl_ca: found no certificate in /etc/passwd",
+		"pharos:pw@tcp(10.1.0.20:3306)":                              errMariaDSN.Error(),
 	} {
 		cfg, _, err := ParseMariaDB(dsn)
 		found := ""

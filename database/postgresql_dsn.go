@@ -5,13 +5,17 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/safeguard/bounded"
+	"github.com/scloudstack/pharos/safeguard/safepath"
 )
+
+const maxDSNFile = 4 << 20 // bytes of a file that a DSN names
 
 // dsnKeys are the settings of libpq that the driver supports too. It would send any other setting to
 // the server, whose error would quote it.
@@ -38,17 +42,46 @@ func ParsePostgreSQL(dsn string) (*pgconn.Config, error) {
 			return nil, fmt.Errorf("setting %d: %w", i+1, err)
 		}
 	}
-	config, err := pgconn.ParseConfig(formatConninfo(settings))
-	if e, is := errors.AsType[*pgconn.ParseConfigError](err); is {
-		e.ConnString = "" // the driver does not find every password in it
-		return nil, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
-	}
+	config, err := parseSettings(settings)
 	if err != nil {
 		return nil, err
 	}
 	// A function of an application could otherwise hide that of the server (CVE-2018-1058).
 	config.RuntimeParams["search_path"] = "pg_catalog"
 	return config, nil
+}
+
+// parseSettings passes settings to the driver. The driver would follow any link in the path of a
+// file, so it gets the names of open files instead.
+func parseSettings(settings []setting) (*pgconn.Config, error) {
+	for i, s := range settings {
+		if !s.isFile() {
+			continue
+		}
+		f, err := bounded.Open(s.value, os.O_RDONLY, 0)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", s.key, err)
+		}
+		defer f.Close()
+		settings[i].value = safepath.Name(f)
+	}
+	config, err := pgconn.ParseConfig(formatConninfo(settings))
+	if e, is := errors.AsType[*pgconn.ParseConfigError](err); is {
+		e.ConnString = "" // the driver does not find every password in it
+		return nil, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
+	}
+	return config, err
+}
+
+// isFile reports whether the value of a setting is the path of a file.
+func (s setting) isFile() bool {
+	switch s.key {
+	case "sslrootcert":
+		return s.value != "" && s.value != "system"
+	case "sslcert", "sslkey", "passfile":
+		return s.value != ""
+	}
+	return false
 }
 
 // dsnPostgreSQL returns a DSN for database postgres: the others reject connections while the primary changes.
@@ -69,8 +102,7 @@ func (s setting) check() error {
 	case strings.Contains(s.value, "="):
 		return fmt.Errorf(`found "=" in the value of %s, expected a value and a space before the next setting`, s.key)
 	case s.key == "sslkey", s.key == "passfile":
-		const maxFile = 1 << 20                        // bytes
-		_, err := bounded.ReadSecret(s.value, maxFile) // the driver does not check the mode
+		_, err := bounded.ReadSecret(s.value, maxDSNFile) // the driver does not check the mode
 		return err
 	}
 	return nil

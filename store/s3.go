@@ -13,7 +13,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -21,6 +20,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sys/unix"
+
+	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
 // S3 are the settings of a bucket.
@@ -54,6 +55,7 @@ const (
 	responseTimeout = 30 * time.Second // without progress of a request
 	copyTimeout     = time.Hour        // the same at most, if the server may copy a whole object
 	tries           = 4                // of a request, if its body can be sent again
+	maxCAFile       = 4 << 20          // bytes
 )
 
 // OpenS3 returns the bucket. It does not connect.
@@ -123,7 +125,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 	if caFile == "" {
 		return t, nil
 	}
-	pem, err := os.ReadFile(caFile)
+	pem, err := bounded.ReadFile(caFile, maxCAFile)
 	if err != nil {
 		return nil, fmt.Errorf("certificate authority: %w", err)
 	}

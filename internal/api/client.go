@@ -14,7 +14,6 @@ import (
 	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 
@@ -75,7 +74,7 @@ func NewRemoteClient(r Remote) (*Client, error) {
 	}
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if r.CAFile != "" {
-		pem, err := os.ReadFile(r.CAFile)
+		pem, err := bounded.ReadFile(r.CAFile, maxFileSize)
 		if err != nil {
 			return nil, fmt.Errorf("certificate authority: %w", err)
 		}
