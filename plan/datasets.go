@@ -74,7 +74,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		}
 		at := r.copyAt(d, r.run.To)
 		a.warnings = append(a.warnings, at.AwaitedFiles(timeOfDay)...)
-		a.obstacles = append(a.obstacles, r.cluster.Folders().Obstacles(d.Name, string(r.run.To))...)
+		a.obstacles = append(a.obstacles, r.cluster.Folders().Obstacles(d.Name, string(source), string(r.run.To))...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch text, inSync := copyText(at, time.Now()); {
 		case !r.run.Planned() && err == nil: // the question states the loss

@@ -44,10 +44,12 @@ func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 	return words.Obstacle{}, false
 }
 
-// Obstacles returns those of a dataset at a site.
-func (all States) Obstacles(dataset, site string) (list []words.Obstacle) {
+// Obstacles returns the obstacles to moving a dataset between two sites.
+func (all States) Obstacles(dataset, from, to string) (list []words.Obstacle) {
 	for _, s := range all {
-		if o, found := all.Obstacle(s); found && s.Dataset == dataset && s.Site == site {
+		unreadSource := s.Site == from && s.Refused != nil // its last files can't be copied
+		relevant := s.Dataset == dataset && (s.Site == to || unreadSource)
+		if o, found := all.Obstacle(s); found && relevant {
 			list = append(list, o.Of(dataset))
 		}
 	}

@@ -30,11 +30,24 @@ func TestObstacles(t *testing.T) {
 		tc.source.Folder, tc.source.Node = Folder{"images", "city-a", "/srv/images"}, "a"
 		tc.target.Folder, tc.target.Node = Folder{"images", "city-b", "/srv/images"}, "b"
 		all, got := States{tc.source, tc.target}, ""
-		for _, o := range all.Obstacles("images", "city-b") {
+		for _, o := range all.Obstacles("images", "city-a", "city-b") {
 			got += o.String()
 		}
 		if alarmed := len(all.Alarms("b")) > 0; !strings.Contains(got, tc.want) || alarmed != (tc.want != "") {
 			t.Errorf("%s: found %q, alarm: %t, expected %q", tc.name, got, alarmed, tc.want)
 		}
+	}
+}
+
+func TestObstaclesAtTheSource(t *testing.T) {
+	all := States{
+		{Folder: Folder{"images", "city-a", "/srv/images"}, Refused: &safepath.LinkError{Link: "/srv/images"}},
+		{Folder: Folder{"images", "remote", "/srv/images"}, Owner: "www-data", Foreign: true},
+	}
+	if found := all.Obstacles("images", "city-a", "city-b"); len(found) != 1 || !strings.Contains(found[0].Cause(), "refused the link") {
+		t.Errorf("found %v, expected the link", found)
+	}
+	if found := all.Obstacles("images", "remote", "city-b"); len(found) > 0 {
+		t.Errorf("found %v, expected none: the owners at the source and links at other sites do not matter", found)
 	}
 }
