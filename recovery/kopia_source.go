@@ -121,7 +121,7 @@ func (r *reading) tree(ctx context.Context, h handle, top, before file) (file, e
 
 // estimate reports the size of the source.
 func (r *reading) estimate(ctx context.Context, h handle) {
-	files, bytes, _ := safepath.Measure(ctx, h.File) // the backup reports the errors
+	files, bytes, _ := safepath.Measure(ctx, h.File, r.from.Exclude.Match) // the backup reports the errors
 	if ctx.Err() == nil {
 		r.progress.Found(files, bytes)
 	}

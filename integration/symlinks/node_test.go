@@ -58,7 +58,7 @@ func open(ctx context.Context, top string) (func(int) error, error) {
 			return err
 		}
 		defer f.Close()
-		if _, size, _ := safepath.Measure(ctx, f); size >= secretSize {
+		if _, size, _ := safepath.Measure(ctx, f, nil); size >= secretSize {
 			return errGained
 		}
 		return nil

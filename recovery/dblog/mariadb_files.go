@@ -60,6 +60,15 @@ func (m *mariaDB) localStream(ctx context.Context, client *sql.DB) (string, erro
 	return stream, nil
 }
 
+// checkLinks returns an error if the data directory has a refused link, which mariadb-backup would follow.
+func checkLinks(ctx context.Context, client *sql.DB) error {
+	var folder string
+	if err := client.QueryRowContext(ctx, "SELECT @@datadir").Scan(&folder); err != nil {
+		return err
+	}
+	return safepath.CheckTree(ctx, folder)
+}
+
 // streamOfHeader returns the stream of a file that begins with these 13 bytes.
 func (m *mariaDB) streamOfHeader(header []byte, file string) string {
 	return m.streamName(binary.LittleEndian.Uint32(header[4:]), fmt.Sprint(binary.LittleEndian.Uint32(header[9:])), file)
@@ -71,6 +80,9 @@ var filesPosition = regexp.MustCompile(`(?m)^\[\d+\] [-\d: ]+ MySQL binlog posit
 func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBackup, error) {
 	stream, err := m.localStream(ctx, client)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkLinks(ctx, client); err != nil {
 		return nil, err
 	}
 	if _, err := list(ctx, client, "SHOW ENGINE INNODB STATUS"); err != nil {

@@ -126,3 +126,29 @@ func TestTreesFollowNoLink(t *testing.T) {
 	_, err := os.Stat(outside + "/folder/file")
 	must(t, err)
 }
+
+func TestMeasureLeavesExcludedEntriesOut(t *testing.T) {
+	root := t.TempDir()
+	must(t, os.MkdirAll(root+"/app/cache", 0o755))
+	for _, name := range []string{"app/cache/a", "app/a.tmp", "app/kept"} {
+		must(t, os.WriteFile(root+"/"+name, []byte("four"), 0o644))
+	}
+	top, err := OpenFolder(root)
+	must(t, err)
+	defer top.Close()
+	files, bytes, err := Measure(t.Context(), top, func(path string) bool { return path == "app/cache/" || path == "app/a.tmp" })
+	if files != 1 || bytes != 4 || err != nil {
+		t.Errorf("found %d files with %d bytes and %v, expected 1 with 4", files, bytes, err)
+	}
+}
+
+func TestCheckTree(t *testing.T) {
+	root := t.TempDir()
+	must(t, os.MkdirAll(root+"/shop", 0o755))
+	must(t, os.Symlink("/etc/passwd", root+"/shop/orders.frm"))
+	must(t, CheckTree(t.Context(), root))
+	must(t, os.Chmod(root+"/shop", 0o777))
+	if err := CheckTree(t.Context(), root); Refusal(err) == nil {
+		t.Errorf("found %v, expected a refused link", err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -15,23 +16,31 @@ import (
 
 // entry is a file of any type that walkTree has found.
 type entry struct {
+	path   string
 	stat   unix.Stat_t
 	folder int // the descriptor of the entry if it is a folder; otherwise -1
 }
 
-// walkTree calls visit for an open file and all below it, for a folder before it is read. It follows
-// no link. It continues after errors, and returns the first. at names the file in errors.
-func walkTree(ctx context.Context, file int, at string, visit func(entry)) error {
-	top := entry{folder: -1}
+func (e entry) is(kind uint32) bool { return e.stat.Mode&unix.S_IFMT == kind }
+
+// A visitor is called for each entry, and reports whether a folder must be read.
+type visitor func(entry) (read bool)
+
+// walkTree calls visit for an open file, whose path is at, and all below it. It follows no link.
+// It continues after errors, and returns the first.
+func walkTree(ctx context.Context, file int, at string, visit visitor) error {
+	top := entry{path: at, folder: -1}
 	if err := unix.Fstat(file, &top.stat); err != nil {
 		return pathError("stat", at, err)
 	}
-	if top.stat.Mode&unix.S_IFMT != unix.S_IFDIR {
+	if !top.is(unix.S_IFDIR) {
 		visit(top)
 		return nil
 	}
 	top.folder = file
-	visit(top)
+	if !visit(top) {
+		return nil
+	}
 	names, first := namesIn(file, at)
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {
@@ -43,12 +52,12 @@ func walkTree(ctx context.Context, file int, at string, visit func(entry)) error
 }
 
 // walkEntry is walkTree for a name in a folder. It opens only folders, because most entries are files.
-func walkEntry(ctx context.Context, folder int, name, at string, visit func(entry)) error {
-	found := entry{folder: -1}
+func walkEntry(ctx context.Context, folder int, name, at string, visit visitor) error {
+	found := entry{path: at, folder: -1}
 	if err := unix.Fstatat(folder, name, &found.stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return pathError("stat", at, err)
 	}
-	if found.stat.Mode&unix.S_IFMT != unix.S_IFDIR {
+	if !found.is(unix.S_IFDIR) {
 		visit(found)
 		return nil
 	}
@@ -72,14 +81,40 @@ func namesIn(folder int, at string) ([]string, error) {
 
 // Measure returns the number and the size of the regular files in an open tree, which may be one
 // file. It follows no link. With an error, the result lacks the parts that can't be read.
-func Measure(ctx context.Context, top *os.File) (files, bytes int64, err error) {
-	err = walkTree(ctx, int(top.Fd()), top.Name(), func(e entry) {
-		if e.stat.Mode&unix.S_IFMT == unix.S_IFREG {
+// excludes may be nil. It gets paths relative to top, which end with "/" for folders.
+func Measure(ctx context.Context, top *os.File, excludes func(path string) bool) (files, bytes int64, err error) {
+	err = walkTree(ctx, int(top.Fd()), ".", func(e entry) bool {
+		if e.is(unix.S_IFDIR) {
+			return excludes == nil || e.path == "." || !excludes(e.path+"/")
+		}
+		if e.is(unix.S_IFREG) && (excludes == nil || !excludes(e.path)) {
 			files++
 			bytes += e.stat.Size
 		}
+		return false
 	})
+	if err != nil {
+		err = fmt.Errorf("%s: %w", top.Name(), err)
+	}
 	return files, bytes, err
+}
+
+// CheckTree returns the error of Check for the first refused link in a folder or below it, or nil.
+// It serves programs that follow all links, and can't see a link that appears later.
+func CheckTree(ctx context.Context, path string) error {
+	top, err := OpenFolder(path)
+	if err != nil {
+		return Refusal(err)
+	}
+	defer top.Close()
+	var refused error
+	_ = walkTree(ctx, int(top.Fd()), path, func(e entry) bool { // the program reports the other errors
+		if refused == nil && e.is(unix.S_IFLNK) {
+			refused = Check(e.path)
+		}
+		return refused == nil
+	})
+	return refused
 }
 
 // Size returns the size that Measure finds at a path. It is 0 if the path ends with a link.
@@ -89,7 +124,7 @@ func Size(ctx context.Context, path string) (int64, error) {
 		return 0, err
 	}
 	defer top.Close()
-	_, bytes, err := Measure(ctx, top)
+	_, bytes, err := Measure(ctx, top, nil)
 	return bytes, err
 }
 
@@ -110,10 +145,11 @@ func RemoveAll(path string) error {
 	if os.RemoveAll(pinned) == nil {
 		return nil
 	}
-	_ = walkEntry(context.Background(), int(parent.Fd()), name, path, func(e entry) {
+	_ = walkEntry(context.Background(), int(parent.Fd()), name, path, func(e entry) bool {
 		if e.folder >= 0 {
 			_ = unix.Chmod(procPath(e.folder), 0o700) // the removal reports the errors
 		}
+		return true
 	})
 	err = os.RemoveAll(pinned)
 	if failed, is := errors.AsType[*fs.PathError](err); is {
