@@ -162,7 +162,7 @@ var testsMayImport = map[string][]string{
 
 	"integration/databases": {"internal/doctor", "store/storetest", "policy", "plan", "promotion", "database", "database/lag", "integration/lab/host", "integration/lab/wan"},
 
-	"integration/replication": {"store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
+	"integration/replication": {"replication/objects", "store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
 }
 
 // buildTags are the sets of tags that packages are looked at with: each file

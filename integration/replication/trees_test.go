@@ -68,24 +68,30 @@ func (g gardener) change(tree string) {
 	}
 }
 
-// TestCopiesEqualTheirSource changes random trees, and lets rsync compare them with their copies at another node.
-func TestCopiesEqualTheirSource(t *testing.T) {
-	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.Seeded)
-	t.Parallel()
+// startMirror starts two nodes. On each order, the first copies its folder up to the second.
+func startMirror(t *testing.T) (a, b folderNode) {
 	mount, gossipKey := t.TempDir(), testkit.NewGossipKey()
-	a, b := newFolderNode(t, "a", mount), newFolderNode(t, "b", mount)
+	a, b = newFolderNode(t, "a", mount), newFolderNode(t, "b", mount)
 	a.write("anchor", "an empty source would be blocked")
 	for _, n := range []folderNode{a, b} {
 		testkit.WriteFiles(t, filepath.Dir(n.Config), map[string]string{"gossip.keys": gossipKey, "pharos.yaml": fmt.Sprintf(`cluster: {keys_file: gossip.keys}
 sites: {a: {metro: city}, b: {metro: city}}
 stores: {files-a: {node: a, dir: %s}, files-b: {node: b, dir: %[1]s}}
-datasets: {up: {from: files-a/up/, to: files-b, incremental: 50s, deletes: propagate, max_change: 100%%}}
+datasets: {up: {from: files-a/up/, to: files-b, incremental: 1h, deletes: propagate, max_change: 100%%}}
 nodes:
 `, mount) + fmt.Sprintf(a.line+b.line, "probe, replicate", "probe, replicate")})
-		n.Launch()
 	}
+	b.Start()
+	a.Start()
 	b.has("anchor", "an empty source would be blocked")
+	return a, b
+}
 
+// TestCopiesEqualTheirSource changes random trees, and lets rsync compare them with their copies at another node.
+func TestCopiesEqualTheirSource(t *testing.T) {
+	tier.Soak(t, 3*time.Minute, tier.AlsoSystem, tier.Seeded)
+	t.Parallel()
+	a, b := startMirror(t)
 	const together = 50 // trees that one run copies
 	g := gardener{rand.New(rand.NewPCG(uint64(tier.Seed(t)), 0))}
 	source, target := filepath.Join(a.files, "up"), filepath.Join(b.files, "up")
