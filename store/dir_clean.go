@@ -89,7 +89,7 @@ func (d *directory) removeAbandonedUploads() {
 	if len(ids) == 0 {
 		return
 	}
-	unlock, err := d.lock() // startUpload holds it until the record is complete
+	unlock, err := d.lock() // startUpload keeps this lock until its record is complete
 	if err != nil {
 		return
 	}

@@ -77,7 +77,8 @@ func (r *runner) execute(name string, command func(context.Context) error) (err 
 	if r.top, err = os.Getwd(); err != nil {
 		return err
 	}
-	if r.history, err = readHistory(filepath.Join(r.top, historyFile)); err != nil {
+	r.history, err = readHistory(filepath.Join(r.top, historyFile))
+	if err != nil {
 		return err
 	}
 	r.commit = currentCommit(context.Background(), r.top)

@@ -28,7 +28,8 @@ func newRunner(t *testing.T) *runner {
 func (r *runner) reread(t *testing.T) (lines []string) {
 	t.Helper()
 	var err error
-	if r.history, err = readHistory(filepath.Join(r.top, historyFile)); err != nil {
+	r.history, err = readHistory(filepath.Join(r.top, historyFile))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range r.history {

@@ -32,7 +32,8 @@ func newDataDirectory(path string, size int64) (_ dataDirectory, err error) {
 		return d, err
 	}
 	defer func() { _ = made.Close() }()
-	if d.Root, err = safepath.OpenRoot(path); err != nil {
+	d.Root, err = safepath.OpenRoot(path)
+	if err != nil {
 		return d, err
 	}
 	if d.lock, err = d.Open("."); err == nil {

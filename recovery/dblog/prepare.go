@@ -72,7 +72,8 @@ func openStaged(path string) (d *staged, err error) {
 	if d.path, err = filepath.Abs(path); err != nil {
 		return nil, err
 	}
-	if d.Root, err = safepath.OpenRoot(path); err != nil {
+	d.Root, err = safepath.OpenRoot(path)
+	if err != nil {
 		return nil, err
 	}
 	var text []byte

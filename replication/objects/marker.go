@@ -110,7 +110,7 @@ func (m *marker) begin(ctx context.Context) error {
 	return nil
 }
 
-// awaitBackup sets the marker when no backup holds it, or when the pass can't wait any longer.
+// awaitBackup sets the marker when no backup locks it, or when the pass can't wait any longer.
 func (m *marker) awaitBackup(ctx context.Context) error {
 	begun := time.Now()
 	defer func() { m.waited = time.Since(begun) }()

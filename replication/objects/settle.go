@@ -132,7 +132,8 @@ func (r *Pass) beginSettling() (end func(context.Context), err error) {
 		return func(context.Context) {}, nil
 	}
 	s := &settling{pending: map[string]change{}, aside: map[string]store.Upload{}, revised: map[string]*pair{}}
-	if s.census, err = newCensus(r.opts.SpoolDir); err != nil {
+	s.census, err = newCensus(r.opts.SpoolDir)
+	if err != nil {
 		return nil, err
 	}
 	r.settling = s
@@ -269,7 +270,8 @@ func (r *Pass) listAgain(ctx context.Context) (found *survey, deleted bool, err 
 	s := r.settling
 	former := s.census
 	found = &survey{}
-	if found.census, err = newCensus(r.opts.SpoolDir); err != nil {
+	found.census, err = newCensus(r.opts.SpoolDir)
+	if err != nil {
 		return nil, false, err
 	}
 	s.census = found.census

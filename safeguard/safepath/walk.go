@@ -50,7 +50,8 @@ func (w *walk) from(start int, path string, outermost bool) (place, error) {
 	}
 	at := place{folder: -1}
 	var err error
-	if at.file, err = openAt(start, first, unix.O_PATH|unix.O_DIRECTORY, 0); err != nil {
+	at.file, err = openAt(start, first, unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
 		return place{}, err
 	}
 	names := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
