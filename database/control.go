@@ -86,7 +86,7 @@ type controller interface {
 	protect(ctx context.Context, replicas []State) error
 	needsRebuild(ctx context.Context, replica State) (bool, error)
 	history(ctx context.Context) (Position, error)
-	stray(ctx context.Context, history Position) (string, error)
+	errant(ctx context.Context, history Position) (string, error)
 	forgot(ctx context.Context, history Position) (bool, error)
 	review(ctx context.Context) (Review, error)
 	events(ctx context.Context) (Events, error)
@@ -224,19 +224,19 @@ func (c *Control) NeedsRebuild(ctx context.Context, replica State) (bool, error)
 	return c.server.needsRebuild(ctx, replica)
 }
 
-// History returns the transactions that a primary has from other servers, for their method Stray.
+// History returns the transactions that a primary has from other servers, for their method Errant.
 func (c *Control) History(ctx context.Context) (Position, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.server.history(ctx)
 }
 
-// Stray describes the transactions of applications that this server has, and that are missing in the
+// Errant describes the transactions of applications that this server has, and that are missing in the
 // History of the primary. It returns "" if there are none. Checkpoints, vacuum and fences do not count.
-func (c *Control) Stray(ctx context.Context, history Position) (string, error) {
+func (c *Control) Errant(ctx context.Context, history Position) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.server.stray(ctx, history)
+	return c.server.errant(ctx, history)
 }
 
 // Forgot reports whether a former primary lacks transactions that it had written, and that are in the History of its

@@ -29,13 +29,13 @@ func (c *Control) Adopt(ctx context.Context, swapped time.Time, reached string) 
 	})
 }
 
-// StraySince is Stray for the transactions after an earlier position of this primary, which is given as its text.
-func (c *Control) StraySince(ctx context.Context, position string) (string, error) {
+// ErrantSince is Errant for the transactions after an earlier position of this primary, which is given as its text.
+func (c *Control) ErrantSince(ctx context.Context, position string) (string, error) {
 	p, err := c.server.parse(position)
 	if err != nil {
 		return "", err
 	}
-	return c.Stray(ctx, p)
+	return c.Errant(ctx, p)
 }
 
 // unixTime returns the column "seconds" of the only row.
@@ -52,7 +52,7 @@ func (c pgControl) started(ctx context.Context) (time.Time, error) {
 	return unixTime(c.query(ctx, "SELECT floor(extract(epoch FROM pg_postmaster_start_time()))::bigint AS seconds"))
 }
 
-// parse leaves out the timeline, which stray does not need.
+// parse leaves out the timeline, which errant does not need.
 func (pgControl) parse(position string) (Position, error) {
 	_, text, _ := strings.Cut(position, ":")
 	lsn, err := parseLSN(text)
@@ -101,7 +101,7 @@ END`)
 }
 
 // branched returns the value of gtid_binlog_state that ends with start. It keeps the transactions of other servers,
-// with which Stray compares a former primary.
+// with which Errant compares a former primary.
 func branched(state GTIDs, start GTID) GTIDs {
 	start.Sequence = max(start.Sequence, state.last(start.Domain).Sequence+1)
 	own := func(g GTID) bool { return g.Domain == start.Domain && g.Server == start.Server }

@@ -29,7 +29,7 @@ func (r *Runner) Alarms(ctx context.Context) []policy.AlarmStatus {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.cfg, r.cluster.Fenced), all.strayAlarms(), all.bypassAlarms(time.Now()))
+	return slices.Concat(alarms(r.cfg, all, status, r.checks), all.unprotected(r.cfg, r.cluster.Fenced), all.errantAlarms(), all.bypassAlarms(time.Now()))
 }
 
 // alarms returns the alarms about the runs that have not ended, and about the regular dry runs.

@@ -20,8 +20,8 @@ type Condition struct {
 	Partial bool `json:"partial,omitempty"`
 	// Rebuild lists the instances whose rebuild is necessary and has not succeeded yet.
 	Rebuild []Instance `json:"rebuild,omitempty"`
-	// Stray lists the transactions that a planned run has lost.
-	Stray []Stray `json:"stray,omitempty"`
+	// Errant lists the transactions that a planned run has lost.
+	Errant []Errant `json:"stray,omitempty"`
 	// Searched lists the databases whose former primary was searched for such transactions.
 	Searched []string `json:"searched,omitempty"`
 	// CaughtUp lists the donors of confirmed losses whose data the target has.
@@ -109,7 +109,7 @@ func join(condition, separator string, parts []Condition) Condition {
 			evidence = append(evidence, p.Text)
 		}
 		all.Change, all.Question = cmp.Or(all.Change, p.Change), cmp.Or(all.Question, p.Question)
-		all.Partial, all.Stray = all.Partial || p.Partial, append(all.Stray, p.Stray...)
+		all.Partial, all.Errant = all.Partial || p.Partial, append(all.Errant, p.Errant...)
 		all.Searched, all.CaughtUp = append(all.Searched, p.Searched...), append(all.CaughtUp, p.CaughtUp...)
 		all.RealLosses, all.progressed = append(all.RealLosses, p.RealLosses...), all.progressed || p.progressed
 		all.futile = all.futile || p.futile
@@ -123,5 +123,5 @@ func join(condition, separator string, parts []Condition) Condition {
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
-	return Condition{Met: true, Text: text, Partial: all.Partial, Stray: all.Stray, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses, restores: all.restores}
+	return Condition{Met: true, Text: text, Partial: all.Partial, Errant: all.Errant, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses, restores: all.restores}
 }

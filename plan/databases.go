@@ -32,7 +32,7 @@ type databases struct {
 	sets     []replicaSet
 	began    time.Time // of this owner's work
 	backlog  backlog
-	strays   []Stray             // that this owner or an earlier owner has found
+	errant   []Errant             // that this owner or an earlier owner has found
 	searched []string            // see Run.Searched
 	losses   []RealLoss          // that this owner has measured
 	catchUps map[string]*catchUp // by database, from the first check of step sync
@@ -55,7 +55,7 @@ func newDatabases(x *execution) resource {
 	if len(x.plan.Databases) == 0 {
 		return nil
 	}
-	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.cluster.Members, x.log, x.owns), strays: slices.Clone(x.run.Stray), searched: slices.Clone(x.run.Searched)}
+	r := &databases{execution: x, members: newMembers(x.plan.Databases, x.cluster.Members, x.log, x.owns), errant: slices.Clone(x.run.Errant), searched: slices.Clone(x.run.Searched)}
 	r.backlog = backlog{r, map[string]database.Position{}}
 	r.catchUps, r.began = map[string]*catchUp{}, time.Now()
 	r.members.needsLock, r.far = r.needsLock, newMembers(nil, x.cluster.Members, x.log, x.owns)

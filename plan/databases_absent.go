@@ -24,7 +24,7 @@ func (r *databases) dispensable(s replicaSet, m *member, all records) bool {
 		return false
 	}
 	mover, _ := all.find(last.Run)
-	kept := slices.Contains(last.Replaced, m.Site) && slices.ContainsFunc(mover.Stray, func(x Stray) bool { return x.Instance == m.instance() })
+	kept := slices.Contains(last.Replaced, m.Site) && slices.ContainsFunc(mover.Errant, func(x Errant) bool { return x.Instance == m.instance() })
 	replacedNow := last.Run == r.run.ID && !r.run.without(source.instance()) // step promote stores that first
 	return !kept && (!source.replaced(all) || replacedNow)
 }

@@ -96,8 +96,8 @@ func TestEarlierPrimaryReturns(t *testing.T) {
 			run = w.execute(ctx, Request{Kind: Failback})
 		})
 		w.expect(t, recordTexts(run), "orders at city-a has returned as an earlier primary, and was not searched")
-		if run.To != "city-b" || len(run.Stray) > 0 || !run.Compared() {
-			t.Errorf("%s: found a run to %s with the losses %v and the searches %q", engine, run.To, run.Stray, run.Searched)
+		if run.To != "city-b" || len(run.Errant) > 0 || !run.Compared() {
+			t.Errorf("%s: found a run to %s with the losses %v and the searches %q", engine, run.To, run.Errant, run.Searched)
 		}
 	}
 }

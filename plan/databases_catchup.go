@@ -102,7 +102,7 @@ func (m *member) diverged(ctx context.Context, target *member) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*replicaset.RequestTimeout)
 	defer cancel()
-	found, err := m.stray(ctx, target)
+	found, err := m.errant(ctx, target)
 	if found != nil {
 		return fmt.Errorf("that replica has errant transactions (%s)", found.Transactions)
 	}

@@ -44,8 +44,8 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		if s.paired() {
 			r.assessPair(ctx, s, all, &a)
 		}
-		if rewound := all.primaries[s.Name].Rewound; rewound != nil && rewound.Overwritten && s.target.Is(database.Replica) {
-			cause := fmt.Sprintf("%s has overwritten the log of %s, whose promotion would crash it", rewound.Site, s.target)
+		if reverted := all.primaries[s.Name].Reverted; reverted != nil && reverted.Overwritten && s.target.Is(database.Replica) {
+			cause := fmt.Sprintf("%s has overwritten the log of %s, whose promotion would crash it", reverted.Site, s.target)
 			a.obstacles = append(a.obstacles, words.NewObstacle(cause, "see pharos databases "+s.Name).VitalIf(true))
 		}
 		loss, unused := r.expectCatchUp(ctx, s, all, r.loss(s.target, all))

@@ -208,7 +208,7 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last replica
 		return nil, errors.New(s.noSource(err))
 	case m.State.Open:
 		return m, nil
-	case m.rewound && s.Database.Paired(m.Site):
+	case m.reverted && s.Database.Paired(m.Site):
 		return nil, nil // the voters choose between the members
 	}
 	if other := r.promotedByHand(s, m); other != nil {

@@ -11,7 +11,7 @@ import (
 
 // RealLoss is the loss of an unplanned run, from the log of the former primary after its return.
 type RealLoss struct {
-	Stray        // without transactions if none were lost
+	Errant        // without transactions if none were lost
 	Run   string `json:"run"`             // that has replaced the primary; it may have ended before the return
 	Error string `json:"error,omitempty"` // why the log could not be searched; "" if it was
 }
@@ -23,7 +23,7 @@ func (l RealLoss) String() string {
 	case l.Transactions == "":
 		return fmt.Sprintf("none, %s has all transactions in the log of %s", l.Primary, l.Instance)
 	}
-	return l.Stray.String()
+	return l.Errant.String()
 }
 
 // measureLoss searches the log of a former primary before its data is replaced. A failure does not delay that.
@@ -35,13 +35,13 @@ func (r *databases) measureLoss(ctx context.Context, m, primary *member) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
 	defer cancel()
-	loss := RealLoss{Stray: Stray{Instance: m.instance(), Primary: primary.Site}, Run: run}
+	loss := RealLoss{Errant: Errant{Instance: m.instance(), Primary: primary.Site}, Run: run}
 	if m.differs {
 		loss.Error = "the position of a primary went back"
-	} else if found, err := m.stray(ctx, primary); err != nil {
+	} else if found, err := m.errant(ctx, primary); err != nil {
 		loss.Error = err.Error()
 	} else if found != nil {
-		loss.Stray = *found
+		loss.Errant = *found
 	}
 	r.losses = withLoss(r.losses, loss)
 }

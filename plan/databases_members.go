@@ -31,7 +31,7 @@ type member struct {
 	unsearched bool
 	spare      bool              // see markSpares
 	reached    database.Position // its highest position as a primary; nil at first
-	rewound    bool              // it went back from there
+	reverted    bool              // it went back from there
 }
 
 func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }
@@ -42,15 +42,15 @@ func (m *member) writablePrimary() bool { return m.Is(database.Primary) && m.Sta
 
 // followPosition notes whether the position of a primary went back. The voters leave that to the run that holds the database.
 func (m *member) followPosition() {
-	if m.Is(database.Primary) && !m.rewound {
-		if m.rewound = m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.rewound {
+	if m.Is(database.Primary) && !m.reverted {
+		if m.reverted = m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.reverted {
 			m.reached = m.State.Written
 		}
 	}
 }
 
-// rewind describes a member that is rewound.
-func (m *member) rewind() string {
+// revertText describes a member that is reverted.
+func (m *member) revertText() string {
 	return fmt.Sprintf("the position of %s went back from %v", m, m.reached)
 }
 

@@ -37,7 +37,7 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 			continue
 		}
 		position, reason := r.behind(s)
-		if source, err := s.source(); err == nil && source.rewound && r.run.Planned() && reason != "" {
+		if source, err := s.source(); err == nil && source.reverted && r.run.Planned() && reason != "" {
 			return Condition{Text: reason, futile: true}
 		}
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
@@ -71,8 +71,8 @@ func (r *databases) behind(s replicaSet) (database.Position, string) {
 	switch {
 	case m.Is(database.Primary):
 		return m.State.Written, ""
-	case r.run.Planned() && err == nil && primary.rewound:
-		return nil, primary.rewind()
+	case r.run.Planned() && err == nil && primary.reverted:
+		return nil, primary.revertText()
 	case m.Err != nil:
 		return nil, m.outage().String()
 	case r.run.Planned() && err != nil:
@@ -230,7 +230,7 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 // A target whose upstream is lost follows the source, which an automatic failover may have changed.
 func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error) {
 	source, err := s.source()
-	if err != nil || !r.run.Planned() || s.target.follows(source) || source.rewound {
+	if err != nil || !r.run.Planned() || s.target.follows(source) || source.reverted {
 		return nil
 	}
 	if s.target.State.Stopped != "" && s.target.State.Follows != source.Session.Address() {

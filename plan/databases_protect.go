@@ -17,7 +17,7 @@ import (
 func (r *databases) checkReplicas(ctx context.Context) Condition {
 	all, err := r.inspect(ctx)
 	if err != nil {
-		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Stray: r.strays, Searched: r.searched, RealLosses: r.losses}
+		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Errant: r.errant, Searched: r.searched, RealLosses: r.losses}
 	}
 	var parts []Condition
 	for _, s := range r.sets {
@@ -28,9 +28,9 @@ func (r *databases) checkReplicas(ctx context.Context) Condition {
 		}
 	}
 	c := join("", "", parts)
-	c.Rebuild, c.Stray, c.Searched, c.RealLosses = r.members.rebuilds(), r.strays, r.searched, r.losses
-	if c.Met && len(r.strays) > 0 {
-		c.Partial, c.remarks = true, []string{"Data was lost: " + words.Join(words.Each(r.strays, Stray.String), "; "), r.run.strayRemedy()}
+	c.Rebuild, c.Errant, c.Searched, c.RealLosses = r.members.rebuilds(), r.errant, r.searched, r.losses
+	if c.Met && len(r.errant) > 0 {
+		c.Partial, c.remarks = true, []string{"Data was lost: " + words.Join(words.Each(r.errant, Errant.String), "; "), r.run.errantRemedy()}
 	}
 	return c
 }
@@ -44,8 +44,8 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 	if s.target.Err != nil {
 		return Condition{Text: s.target.outage().String(), Change: change}
 	}
-	if s.target.rewound && !s.restored {
-		text := fmt.Sprintf("%s, so the other members keep their data. To replace that all the same, run pharos plan abort %s, then %s", s.target.rewind(), r.run.ID, r.run.forReplicas())
+	if s.target.reverted && !s.restored {
+		text := fmt.Sprintf("%s, so the other members keep their data. To replace that all the same, run pharos plan abort %s, then %s", s.target.revertText(), r.run.ID, r.run.forReplicas())
 		return Condition{Text: text, Change: change}
 	}
 	var missing []string
@@ -89,7 +89,7 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.paired(), m.RestoreOnly, s.target.Err != nil, s.target.rewound && !s.restored, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), m.RestoreOnly, s.target.Err != nil, s.target.reverted && !s.restored, !m.rejoinDue(), m.follows(s.target), r.kept(m):
 			case !r.mayReplace(ctx, m, s.target):
 			case m.needsRebuild:
 				r.rebuild(ctx, m, s.target)

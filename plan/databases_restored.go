@@ -96,7 +96,7 @@ func (r *databases) passedFence(ctx context.Context) string {
 		if !s.restored || !r.run.Planned() || !r.run.Promoting.IsZero() || err != nil || source.Session == nil {
 			continue
 		}
-		if found, err := source.Session.StraySince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
+		if found, err := source.Session.ErrantSince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
 			r.log.Warn("can't look for transactions that have passed the fence", "database", s.Name, "error", err)
 		} else if found != "" {
 			return fmt.Sprintf("transactions have passed the fence of %s (%s), and the restored data may lack them: stop the client that wrote them", source, found)

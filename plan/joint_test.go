@@ -47,10 +47,10 @@ var (
 	mistakes = []string{"revert", "revert", "empty", "write to the replica", "delete log"}
 )
 
-// unsearched is a session that finds no stray transactions.
+// unsearched is a session that finds no errant transactions.
 type unsearched struct{ replicaset.Session }
 
-func (unsearched) Stray(context.Context, database.Position) (string, error) { return "", nil }
+func (unsearched) Errant(context.Context, database.Position) (string, error) { return "", nil }
 
 // anonymous is a session on a server without an identity.
 type anonymous struct{ replicaset.Session }

@@ -250,8 +250,8 @@ func (m *Machine) keepFindings(c Condition) {
 	if c.restores != nil {
 		m.Restores = c.restores
 	}
-	if len(c.Stray) > 0 {
-		m.Stray = c.Stray
+	if len(c.Errant) > 0 {
+		m.Errant = c.Errant
 	}
 	if len(c.Searched) > 0 {
 		m.Searched = c.Searched

@@ -53,7 +53,7 @@ func movedMeanwhile(p replicaset.Primary) string {
 // has not searched its log, or has found writes there that it must not lose.
 func (r records) keeps(run *Run, former Instance) bool {
 	switch {
-	case slices.ContainsFunc(run.Stray, func(s Stray) bool { return s.Instance == former }):
+	case slices.ContainsFunc(run.Errant, func(s Errant) bool { return s.Instance == former }):
 		return true
 	case run.State.Final() || !slices.Contains(run.From, former.Site):
 		return false

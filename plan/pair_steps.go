@@ -107,7 +107,7 @@ func (r *databases) checkHandOver(ctx context.Context) Condition {
 			r.search(ctx, s)
 		}
 	}
-	return Condition{Met: true, Stray: r.strays, Searched: r.searched}
+	return Condition{Met: true, Errant: r.errant, Searched: r.searched}
 }
 
 // search compares the log of each fenced former primary with that of the target, once.

@@ -145,8 +145,8 @@ type Run struct {
 	LastStart time.Time `json:"last_start,omitzero"`
 	// Approvals count for Question now. Only RunsAndRequests sets them: they are stored as entries of their own.
 	Approvals []Approval `json:"approvals,omitempty"`
-	// Stray has the writes that passed the fence of a planned run, and that the target lacks.
-	Stray []Stray `json:"stray,omitempty"`
+	// Errant has the writes that passed the fence of a planned run, and that the target lacks.
+	Errant []Errant `json:"stray,omitempty"`
 	// Searched has the databases whose former primary was searched for such writes.
 	Searched []string `json:"searched,omitempty"`
 	// CaughtUp has the donors of confirmed losses whose data the target has: see Losses.
@@ -276,7 +276,7 @@ func (r *Run) promoted() bool {
 func (r *Run) Restored() bool {
 	ended := func(step Step, result string) bool { s := r.record(step); return s != nil && s.Result == result }
 	unsafe := ended(StepFence, "partial") || ended(StepPromote, "partial") // applications or copies may still write
-	lossless := len(r.Stray) == 0 && (!r.Planned() || r.Compared())
+	lossless := len(r.Errant) == 0 && (!r.Planned() || r.Compared())
 	return slices.Contains([]State{Done, Partial, Running}, r.State) && !r.Moved.IsZero() &&
 		!r.Diverted && !unsafe && lossless && !ended(StepVerify, "skipped")
 }

@@ -48,7 +48,7 @@ type facts struct {
 	replaced   []policy.SiteID    // whose members do not follow it yet
 	promoted   time.Time          // start of that promotion; zero if there was none
 	sameData   bool               // that promotion has chosen a replica of the pair, and no server that an operator has named
-	rewound    *replicaset.Rewind // nil unless the position of the primary went back
+	reverted    *replicaset.Revert // nil unless the position of the primary went back
 	copies     []policy.SiteID    // members that need a full copy
 	drained    []policy.SiteID
 	promotions int // automatic ones in the last hour
@@ -139,7 +139,7 @@ func decide(v view) decision {
 		add(p.fenced() && p.confirmed, toOpen, d.primary)
 		add(!reported && !p.fenced(), toReport, d.primary)
 		add(reported && v.mustRelease(d.primary), toRelease, d.primary)
-		for _, site := range v.strays(d.primary) {
+		for _, site := range v.detached(d.primary) {
 			add(reported && (!p.fenced() || v.failover.NeverAlone && site == replica), toRejoin, site)
 		}
 	}
@@ -186,7 +186,7 @@ func (v view) down(site policy.SiteID) Cause {
 
 // failure returns the reason why the replica must replace the primary, or "".
 func (v view) failure(primary policy.SiteID) Cause {
-	if v.rewind(primary) != nil {
+	if v.revert(primary) != nil {
 		return ReplicaAhead
 	}
 	return v.down(primary)
@@ -215,7 +215,7 @@ func (v view) answers(site policy.SiteID) bool {
 
 // primary returns the member of the pair that is the primary or must become it, or "".
 func (v view) primary() policy.SiteID {
-	if v.rewind(v.register.Site) != nil { // it may even be a replica again
+	if v.revert(v.register.Site) != nil { // it may even be a replica again
 		return v.register.Site
 	}
 	var primaries []policy.SiteID
@@ -292,7 +292,7 @@ func (v view) unmoved(primary policy.SiteID) bool {
 func (v view) mustFence(primary policy.SiteID) bool {
 	p := v.members[primary]
 	chosenElsewhere := p.wasFenced && !v.own.Leader // this voter may lack the record of an operator's failover
-	return (v.stalled(primary) || v.rewind(primary) != nil && !chosenElsewhere) && !p.fenced()
+	return (v.stalled(primary) || v.revert(primary) != nil && !chosenElsewhere) && !p.fenced()
 }
 
 // stalled reports whether the commits of a primary have waited for longer than a claim takes.
@@ -330,8 +330,8 @@ func (v view) unreported(site policy.SiteID) bool {
 	return v.recorded != "" || v.members[v.failover.Other(site)].is(database.Primary)
 }
 
-// strays returns the members that must be made replicas of the primary.
-func (v view) strays(primary policy.SiteID) []policy.SiteID {
+// detached returns the members that must be made replicas of the primary.
+func (v view) detached(primary policy.SiteID) []policy.SiteID {
 	replica := v.failover.Other(primary)
 	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding, v.cutOff), func(s policy.SiteID) bool { return s == primary || s == replica })
 	// From a free register, the replica may be needed next, with the transactions that it has not applied.
@@ -358,7 +358,7 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(v.own.Observe, Observing, "", "")
 	add(v.held, HeldByRun, "", "")
 	if v.diverged(primary) {
-		add(true, Diverged, primary, v.rewind(primary).String())
+		add(true, Diverged, primary, v.revert(primary).String())
 	}
 	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), NoMajority, "", "")
 	add(v.register.State == register.Unknown, NeverInSync, "", errorText(cmp.Or(p.err, r.err)))
@@ -398,7 +398,7 @@ func (v view) turn(a action, primary policy.SiteID) (before int, ok bool) {
 		case !fresh || s.Observe:
 			return false
 		case a.Verb == toFence:
-			stalled := a.Site == primary && v.rewind(primary) == nil // only a voter at its site can be sure of that
+			stalled := a.Site == primary && v.revert(primary) == nil // only a voter at its site can be sure of that
 			return (n.Site == a.Site || !stalled) && reaches(a.Site)
 		case a.Verb == toRecord:
 			return n == v.self // only this voter may have the evidence

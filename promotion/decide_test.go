@@ -105,14 +105,14 @@ func TestDecide(t *testing.T) {
 		{"replica slow", func(v *view) { v.stall(1900 * time.Millisecond) }, "|"},
 		{"primary about to be down", func(v *view) { v.stall(2 * time.Second); v.silent(cityA, 1500*time.Millisecond, "a", "r") }, "|"},
 		{"primary went back", func(v *view) {
-			v.edit(cityA, func(m *memberView) { m.rewind = &replicaset.Rewind{Site: cityA} })
+			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
 		}, "fence city-a record city-a |"},
 		{"primary went back, and is fenced", func(v *view) {
-			v.rewound = &replicaset.Rewind{Site: cityA}
+			v.reverted = &replicaset.Revert{Site: cityA}
 			v.edit(cityA, func(m *memberView) { m.ReadOnly, m.Open = true, false })
 		}, "claim city-b |"},
 		{"primary went back, and has acknowledged commits", func(v *view) {
-			v.rewound = &replicaset.Rewind{Site: cityA, Acknowledged: true}
+			v.reverted = &replicaset.Revert{Site: cityA, Acknowledged: true}
 			v.lose(cityA)
 		}, "| diverged"},
 		{"replica went back, primary down", func(v *view) {

@@ -20,16 +20,16 @@ import (
 // history has the evidence about the past of one member.
 type history struct {
 	durable database.Position  // that it had as a primary, and that no crash takes from it; nil if unknown
-	rewind  *replicaset.Rewind // nil unless it went back from there. Its value is never changed
-	// confirmed is PairState.Confirmed at the first check that found the rewind set; nil before that check.
+	revert  *replicaset.Revert // nil unless it went back from there. Its value is never changed
+	// confirmed is PairState.Confirmed at the first check that found the revert set; nil before that check.
 	confirmed *string
 	wasFenced bool // since it went back
 
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
-	// relapse is set if it has changed its role, and has less than before. Only the register tells whether that is a fault.
-	relapse *replicaset.Rewind
+	// suspected is set if it has changed its role, and has less than before. Only the register tells whether that is a fault.
+	suspected *replicaset.Revert
 
 	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
 	errant   string // describes its own transactions as a replica; "" if there are none
@@ -40,11 +40,11 @@ type history struct {
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
 	if !c.fenced() { // a rebuild by hand also ends as a primary with less
-		h.noteRelapse(site, c.Written, before.Applied)
+		h.suspectRevert(site, c.Written, before.Applied)
 	}
 	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
-	case h.rewind != nil:
+	case h.revert != nil:
 	case h.durable != nil && database.WentBack(c.Written, h.durable):
 		h.wentBack(site, h.durable, c.Written)
 	case h.durable != nil && restarted && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
@@ -61,10 +61,10 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.noteEffects(c, replica)
 }
 
-// noteRelapse compares the end of the log of a member with an earlier one, which may be nil.
-func (h *history) noteRelapse(site policy.SiteID, end, earlier database.Position) {
+// suspectRevert compares the end of the log of a member with an earlier one, which may be nil.
+func (h *history) suspectRevert(site policy.SiteID, end, earlier database.Position) {
 	if earlier != nil && database.WentBack(end, earlier) {
-		h.relapse = &replicaset.Rewind{Site: site, From: earlier.String(), To: end.String()}
+		h.suspected = &replicaset.Revert{Site: site, From: earlier.String(), To: end.String()}
 	}
 }
 
@@ -75,28 +75,28 @@ func (h *history) reached(p database.Position) {
 }
 
 func (h *history) wentBack(site policy.SiteID, from, to database.Position) {
-	h.rewind = &replicaset.Rewind{Site: site, From: from.String(), To: to.String()}
+	h.revert = &replicaset.Revert{Site: site, From: from.String(), To: to.String()}
 }
 
 // noteEffects records whether a reverted primary may have acknowledged commits, or overwritten the log of its replica.
 func (h *history) noteEffects(c, replica check) {
-	if h.rewind == nil || c.Role != database.Primary {
+	if h.revert == nil || c.Role != database.Primary {
 		return
 	}
 	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
 	connects, overwrites := c.pair.Reaches(c.Written, replica.Applied)
-	next := *h.rewind
+	next := *h.revert
 	next.Acknowledged = next.Acknowledged || connects || *h.confirmed != c.pair.Confirmed || !c.pair.Waits
 	next.Overwritten = next.Overwritten || overwrites
-	h.rewind = &next
+	h.revert = &next
 }
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c, before check) {
 	if before.Role == database.Primary {
-		h.noteRelapse(site, c.Received, before.Written)
+		h.suspectRevert(site, c.Received, before.Written)
 	}
-	if h.rewind == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
+	if h.revert == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
 		h.wentBack(site, h.durable, c.Received)
 	}
 	if h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied); !h.lacks {
@@ -106,7 +106,7 @@ func (h *history) followReplica(site policy.SiteID, c, before check) {
 
 // forget makes the next position of a primary the start of its history.
 func (h *history) forget() {
-	h.durable, h.rewind, h.relapse, h.confirmed, h.wasFenced = nil, nil, nil, nil, false
+	h.durable, h.revert, h.suspected, h.confirmed, h.wasFenced = nil, nil, nil, nil, false
 }
 
 // recognize returns an error unless a session is on the primary of a check, with all its data. A server can be
@@ -141,13 +141,13 @@ func (o *owner) followRecord(v *view) {
 			switch {
 			case chosen, demoted, copied, v.register.State == register.Unknown:
 				m.forget()
-			case m.rewind != nil:
-			case m.relapse != nil && m.Role == database.Primary && (site == v.register.Site || site == v.recorded): // a run has restored it
-				m.relapse = nil
-			case m.relapse != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
-				m.rewind = m.relapse
-			case v.rewound != nil && v.rewound.Site == site:
-				m.rewind = v.rewound
+			case m.revert != nil:
+			case m.suspected != nil && m.Role == database.Primary && (site == v.register.Site || site == v.recorded): // a run has restored it
+				m.suspected = nil
+			case m.suspected != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
+				m.revert = m.suspected
+			case v.reverted != nil && v.reverted.Site == site:
+				m.revert = v.reverted
 			case lost:
 				p, r := v.members[site], v.members[o.db.Failover.Other(site)]
 				m.wentBack(site, r.Received, p.Written)
@@ -171,18 +171,18 @@ func (v view) lostConfirmed(site policy.SiteID) bool {
 	return p.behind && len(p.Standbys) > 0 || ahead && (p.unconfirmed >= v.failover.After || v.ranAlone(site))
 }
 
-// rewind returns all that this voter and the record have about a member whose position went back, or nil.
-func (v view) rewind(site policy.SiteID) *replicaset.Rewind {
-	own := v.members[site].rewind
-	if v.rewound == nil || v.rewound.Site != site {
+// revert returns all that this voter and the record have about a member whose position went back, or nil.
+func (v view) revert(site policy.SiteID) *replicaset.Revert {
+	own := v.members[site].revert
+	if v.reverted == nil || v.reverted.Site != site {
 		return own
 	}
-	return new(v.rewound.With(cmp.Or(own, v.rewound)))
+	return new(v.reverted.With(cmp.Or(own, v.reverted)))
 }
 
 // diverged reports whether a primary that went back and its replica may each have acknowledged commits that the other lacks.
 func (v view) diverged(primary policy.SiteID) bool {
-	r := v.rewind(primary)
+	r := v.revert(primary)
 	return r != nil && (r.Acknowledged || v.claimed(primary))
 }
 
@@ -195,27 +195,27 @@ func (v view) lacks(replica policy.SiteID) bool {
 // learn that its data is not to be trusted.
 func (v view) mayReplace(primary policy.SiteID) bool {
 	p := v.members[primary]
-	return v.rewind(primary) == nil || v.rewound != nil && (p.current && p.fenced() || v.down(primary) != "")
+	return v.revert(primary) == nil || v.reverted != nil && (p.current && p.fenced() || v.down(primary) != "")
 }
 
 // intrudes reports whether a new server or a snapshot accepts writes in place of the replica, and no node knows that
 // it needs a fence. No promotion gives a member another identity, or less log.
 func (v view) intrudes(site, primary policy.SiteID) bool {
 	m, p := v.members[site], v.members[primary]
-	other := m.stranger || m.relapse != nil && m.is(database.Primary) && m.Writable
-	serves := v.register.Site == primary && p.is(database.Primary) && (p.Open || v.claimed(primary)) && !v.unreported(primary) && v.rewind(primary) == nil
+	other := m.stranger || m.suspected != nil && m.is(database.Primary) && m.Writable
+	serves := v.register.Site == primary && p.is(database.Primary) && (p.Open || v.claimed(primary)) && !v.unreported(primary) && v.revert(primary) == nil
 	return other && serves && site != primary && site != v.recorded && !slices.Contains(v.replaced, site)
 }
 
 // unrecorded returns the members with a history that the record of the primary lacks.
 func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 	for _, site := range v.failover.Pair {
-		r, stored := v.rewind(site), v.rewound != nil && v.rewound.Site == site
+		r, stored := v.revert(site), v.reverted != nil && v.reverted.Site == site
 		switch {
 		case v.intrudes(site, primary):
 			sites = append(sites, site)
 		case r == nil:
-		case site == primary && (!stored || *r != *v.rewound),
+		case site == primary && (!stored || *r != *v.reverted),
 			site != primary && !v.unreported(primary) && v.members[primary].is(database.Primary):
 			sites = append(sites, site)
 		}
@@ -226,7 +226,7 @@ func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
 // full copy. So does that of all other members, if it went back as the primary. A member that intrudes also counts as replaced.
 func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
-	r, intrudes := v.rewind(site), v.intrudes(site, primary)
+	r, intrudes := v.revert(site), v.intrudes(site, primary)
 	if intrudes {
 		o.log.Error("a new server or a snapshot has taken the place of the replica", "site", site)
 	} else {
@@ -238,9 +238,9 @@ func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.
 		case intrudes:
 			p.Replaced, p.Diverged = words.Unique(append(p.Replaced, site)), words.Unique(append(p.Diverged, site))
 		case site == primary:
-			p.Rewound = new(cmp.Or(p.Rewound, r).With(r))
-		case p.Rewound != nil:
-			p.Rewound, p.Diverged = nil, o.db.SitesBesides(primary)
+			p.Reverted = new(cmp.Or(p.Reverted, r).With(r))
+		case p.Reverted != nil:
+			p.Reverted, p.Diverged = nil, o.db.SitesBesides(primary)
 		case !slices.Contains(p.Diverged, site):
 			p.Diverged = append(p.Diverged, site)
 		}

@@ -53,7 +53,7 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 	closed := p.Role == database.Primary && (p.fenced() || v.stalled(primary))
 	switch {
 	case replica == "": // the primary is unknown, or in another metro
-	case cause == ReplicaAhead && v.rewind(primary).Overwritten:
+	case cause == ReplicaAhead && v.revert(primary).Overwritten:
 		return Behind, primary
 	case cause == ReplicaAhead:
 		return Behind, replica

@@ -122,7 +122,7 @@ func (o *owner) readFacts(ctx context.Context) {
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	f.yields = err == nil && record.Move.Yields
 	f.sameData = record.Run == "" || record.Move.WithinPair
-	f.rewound, f.copies, f.promoted = record.Rewound, record.Diverged, record.Promoted()
+	f.reverted, f.copies, f.promoted = record.Reverted, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
 		for _, s := range state.Sites {
@@ -285,9 +285,9 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (replicaset.Record, error) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	moved := !record.Promoted().Equal(v.promoted) || record.Site != v.recorded && record.Site != d.primary
-	rewound := !reflect.DeepEqual(record.Rewound, v.rewound) && a.Verb != toFence && a.Verb != toRecord
+	reverted := !reflect.DeepEqual(record.Reverted, v.reverted) && a.Verb != toFence && a.Verb != toRecord
 	overrules := a.Verb == toClaim && d.cause != "" && record.Move.Yields
-	if err != nil || moved || rewound || record.Held(&o.db) && !overrules {
+	if err != nil || moved || reverted || record.Held(&o.db) && !overrules {
 		return record, errOutdated
 	}
 	return record, nil

@@ -147,7 +147,7 @@ func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicase
 	c, err := member.InspectRole(ctx)
 	var found string
 	if err == nil && t.db.Engine.WritableReplicas && c.Role == database.Replica && !r.replaced && !r.diverged {
-		found, err = replicaset.Stray(ctx, member, primary)
+		found, err = replicaset.Errant(ctx, member, primary)
 	}
 	if found != "" {
 		err = fmt.Errorf("it has transactions that %s lacks (%s), so Pharos keeps its data", t.site, found)

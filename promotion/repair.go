@@ -53,7 +53,7 @@ func (w *watcher) errant(ctx context.Context, site, primary policy.SiteID) (stri
 		return "", err
 	}
 	defer done()
-	return replicaset.Stray(ctx, member, source)
+	return replicaset.Errant(ctx, member, source)
 }
 
 // errant describes the acknowledged transactions that only the replica at a site has, or returns "". Those of a

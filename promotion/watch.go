@@ -343,7 +343,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	m.doubted = !m.confirmedByReplica(other) && (progress || m.doubted)
 	// An idle primary does not notice that its replica is gone.
 	idle := m.confirmed && recent && other.follows(c) && !replica.ahead
-	if !m.doubted && m.rewind == nil && (progress || idle) {
+	if !m.doubted && m.revert == nil && (progress || idle) {
 		w.recordInSync(c.answered)
 		m.identity, replica.identity = c.pair.Identity, c.pair.Identity
 	}

@@ -26,7 +26,7 @@ func TestRunThatRestoredTheServiceSucceeds(t *testing.T) {
 		"applications may run":  {plan.Run{State: plan.Running, Moved: moved, Steps: step(plan.StepFence, "partial")}, true},
 		"copies may overwrite":  {plan.Run{State: plan.Partial, Moved: moved, Steps: step(plan.StepPromote, "partial")}, true},
 		"the loss is unknown":   {plan.Run{State: plan.Partial, Moved: moved, Databases: []string{"shopdb"}}, true},
-		"data was lost":         {plan.Run{State: plan.Partial, Moved: moved, Stray: []plan.Stray{{}}}, true},
+		"data was lost":         {plan.Run{State: plan.Partial, Moved: moved, Errant: []plan.Errant{{}}}, true},
 	} {
 		var out bytes.Buffer
 		err := (&app{out: &out, getenv: func(string) string { return "" }}).endRun(tc.Run)

@@ -229,8 +229,8 @@ func newSites(run plan.Run) string {
 func plannedLoss(run plan.Run) string {
 	text := "Data loss: none"
 	switch {
-	case len(run.Stray) > 0:
-		return "Data loss: " + strings.Join(words.Each(run.Stray, plan.Stray.String), "; ") + "."
+	case len(run.Errant) > 0:
+		return "Data loss: " + strings.Join(words.Each(run.Errant, plan.Errant.String), "; ") + "."
 	case !run.Compared() && run.State.Final():
 		return "Data loss: not known, because the log of the former primary was not searched."
 	case !run.Compared():

@@ -53,14 +53,14 @@ func TestMovedText(t *testing.T) {
 	wantPage(t, "shop: now at remote. No outage. Data loss: not known, because the log of the former primary was not searched.\n", func(p *page) { p.movedText(run) })
 	run.Searched = []string{"orders"}
 	wantPage(t, "shop: now at remote. No outage. Data loss: none.\n", func(p *page) { p.movedText(run) })
-	run.Stray = []plan.Stray{{Instance: plan.Instance{Object: "orders", Site: "city-a"}, Primary: "remote", Transactions: "up to GTID 0-1-9"}}
+	run.Errant = []plan.Errant{{Instance: plan.Instance{Object: "orders", Site: "city-a"}, Primary: "remote", Transactions: "up to GTID 0-1-9"}}
 	wantPage(t, "shop: now at remote. No outage. Data loss: orders at city-a has transactions that remote lacks (up to GTID 0-1-9).\n", func(p *page) { p.movedText(run) })
 }
 
 func TestMovedTextAfterFailover(t *testing.T) {
 	run := plan.Run{Request: plan.Request{Kind: plan.Failover}, To: "city-b", Elsewhere: map[policy.ServiceID][]policy.SiteID{"shop": {"city-a"}}}
 	run.Services = []policy.ServiceID{"shop", "pay"}
-	run.RealLosses = []plan.RealLoss{{Stray: plan.Stray{Instance: plan.Instance{Object: "orders", Site: "remote"}, Primary: "city-b", Transactions: "2 after LSN 0/1"}}}
+	run.RealLosses = []plan.RealLoss{{Errant: plan.Errant{Instance: plan.Instance{Object: "orders", Site: "remote"}, Primary: "city-b", Transactions: "2 after LSN 0/1"}}}
 	wantPage(t, "pay: now at city-b; shop: now at city-a instead of city-b. The start of the outage is unknown.\n"+
 		"Real data loss: orders at remote has transactions that city-b lacks (2 after LSN 0/1).\n", func(p *page) { p.movedText(run) })
 

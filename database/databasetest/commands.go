@@ -216,7 +216,7 @@ func (s *Session) History(ctx context.Context) (database.Position, error) {
 	return query(ctx, s, func(m *Server) database.Position { return m.Log })
 }
 
-func (s *Session) Stray(ctx context.Context, history database.Position) (found string, err error) {
+func (s *Session) Errant(ctx context.Context, history database.Position) (found string, err error) {
 	err = s.command(ctx, "", func() error {
 		m := s.server
 		if m.Unsearchable > 0 {
@@ -242,7 +242,7 @@ func (s *Session) Forgot(ctx context.Context, history database.Position) (bool, 
 	return query(ctx, s, func(*Server) bool { return s.set.forgot(s.site, history.(Log)) })
 }
 
-func (s *Session) StraySince(ctx context.Context, position string) (string, error) {
+func (s *Session) ErrantSince(ctx context.Context, position string) (string, error) {
 	history, err := query(ctx, s, func(m *Server) Log {
 		log := m.Log
 		for len(log) > 0 && s.set.position(m, log).String() != position {
@@ -250,7 +250,7 @@ func (s *Session) StraySince(ctx context.Context, position string) (string, erro
 		}
 		return log
 	})
-	found, failed := s.Stray(ctx, history)
+	found, failed := s.Errant(ctx, history)
 	return found, cmp.Or(err, failed)
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// An errant transaction was committed on a replica. Replication continues without an error, but the
+// After an errant transaction on a replica, replication continues without an error. But the
 // promotion of that replica sends the transaction to all members.
 
 // ErrantInterval is the time between two searches for errant transactions.
@@ -53,7 +53,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		if db.Paired(m.Site) && db.Paired(primary.Site) || m.State.Stopped != "" && rejoins {
 			continue
 		}
-		found, err := Stray(ctx, m.Session, primary.Session)
+		found, err := Errant(ctx, m.Session, primary.Session)
 		if err != nil {
 			return last
 		}

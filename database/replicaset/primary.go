@@ -25,8 +25,8 @@ type Primary struct {
 	Since time.Time `json:"since,omitzero"`
 	// Unclaimed reports that the database has a register, which may not name Site yet.
 	Unclaimed bool `json:"unclaimed,omitempty"`
-	// Rewound is set from the moment at which the position of the primary went back, until the next promotion.
-	Rewound *Rewind `json:"rewound,omitempty"`
+	// Reverted is set from the moment at which the position of the primary went back, until the next promotion.
+	Reverted *Revert `json:"rewound,omitempty"`
 	// Diverged has the members whose log may differ from that of Site at the same positions. Only a full copy repairs them.
 	Diverged []policy.SiteID `json:"diverged,omitempty"`
 	// Wasted has the rebuilds since this promotion that failed late, or did not help.
@@ -35,8 +35,8 @@ type Primary struct {
 	rank uint64 // of the stored entry, also of an invalid one
 }
 
-// Rewind describes a primary that has lost the end of its log, for example with a snapshot of its machine.
-type Rewind struct {
+// Revert describes a primary that has lost the end of its log, for example with a snapshot of its machine.
+type Revert struct {
 	Site policy.SiteID `json:"site"`
 	From string        `json:"from"` // a position that it had
 	To   string        `json:"to"`   // the lowest position that is known afterwards
@@ -47,12 +47,12 @@ type Rewind struct {
 }
 
 // With returns r with the effects that another voter has found.
-func (r Rewind) With(other *Rewind) Rewind {
+func (r Revert) With(other *Revert) Revert {
 	r.Acknowledged, r.Overwritten = r.Acknowledged || other.Acknowledged, r.Overwritten || other.Overwritten
 	return r
 }
 
-func (r Rewind) String() string {
+func (r Revert) String() string {
 	return words.OneLine(fmt.Sprintf("the position of %s went back from %s to %s", r.Site, r.From, r.To))
 }
 
@@ -77,7 +77,7 @@ func (p Primary) valid() bool {
 
 // Differs reports whether the member at a site and another member may have different transactions at the same position.
 func (p Primary) Differs(site policy.SiteID) bool {
-	return p.Rewound != nil || slices.Contains(p.Diverged, site)
+	return p.Reverted != nil || slices.Contains(p.Diverged, site)
 }
 
 // Promoted returns Started, or zero for a record that no promotion has stored.

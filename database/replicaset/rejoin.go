@@ -137,13 +137,13 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 	return err
 }
 
-// Stray describes the transactions that a member has written, and that its primary lacks. It returns "" if there are none.
-func Stray(ctx context.Context, member, primary Session) (string, error) {
+// Errant describes the transactions that a member has written, and that its primary lacks. It returns "" if there are none.
+func Errant(ctx context.Context, member, primary Session) (string, error) {
 	history, err := primary.History(ctx)
 	if err != nil {
 		return "", err
 	}
-	return member.Stray(ctx, history)
+	return member.Errant(ctx, history)
 }
 
 // checkHistory returns ErrRebuild for a member that the primary would accept, although their logs may differ.

@@ -45,9 +45,9 @@ type Session interface {
 
 	NeedsRebuild(ctx context.Context, replica database.State) (bool, error)
 	History(context.Context) (database.Position, error)
-	Stray(ctx context.Context, history database.Position) (string, error)
+	Errant(ctx context.Context, history database.Position) (string, error)
 	Forgot(ctx context.Context, history database.Position) (bool, error)
-	StraySince(ctx context.Context, position string) (string, error)
+	ErrantSince(ctx context.Context, position string) (string, error)
 
 	Events(context.Context) (database.Events, error)
 	AdoptEvent(ctx context.Context, name string, enabled bool) error

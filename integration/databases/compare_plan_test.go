@@ -48,7 +48,7 @@ func TestCompareInPlan(t *testing.T) {
 			e := create(t)
 			c := startComparingCluster(t, e)
 			if name == "mariadb" {
-				e.sql("remote", "SET sql_log_bin = 0; INSERT INTO shop.acknowledged VALUES ('stray')")
+				e.sql("remote", "SET sql_log_bin = 0; INSERT INTO shop.acknowledged VALUES ('errant')")
 				for _, flag := range []string{"--dry-run", "--reason=CHG-1"} {
 					out, err := c.pharos("city-a", "", "switchover", "to-remote", flag)
 					if t.Log(out); err == nil || !strings.Contains(out, "orders at remote differs from its primary in shop.acknowledged") {

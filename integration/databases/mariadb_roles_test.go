@@ -82,24 +82,24 @@ func inspect(t *testing.T, c *database.Control) database.Condition {
 	return found
 }
 
-// wantStray compares a member with the primary. The description of its own transactions must begin with want, or be
+// wantErrant compares a member with the primary. The description of its own transactions must begin with want, or be
 // empty like want.
-func wantStray(t *testing.T, member, primary *database.Control, want string) {
+func wantErrant(t *testing.T, member, primary *database.Control, want string) {
 	t.Helper()
 	history, err := primary.History(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	found, err := member.Stray(t.Context(), history)
+	found, err := member.Errant(t.Context(), history)
 	if err != nil || !strings.HasPrefix(found, want) || want == "" && found != "" {
 		t.Fatalf("%s: found the transactions %q, %v, expected %q", member.Address(), found, err, want)
 	}
 }
 
-// wantStraySince is wantStray for the transactions after an earlier position of the member.
-func wantStraySince(t *testing.T, member *database.Control, position database.Position, want string) {
+// wantErrantSince is wantErrant for the transactions after an earlier position of the member.
+func wantErrantSince(t *testing.T, member *database.Control, position database.Position, want string) {
 	t.Helper()
-	found, err := member.StraySince(t.Context(), position.String())
+	found, err := member.ErrantSince(t.Context(), position.String())
 	if err != nil || !strings.HasPrefix(found, want) || want == "" && found != "" {
 		t.Fatalf("%s: found the transactions %q after %s, %v, expected %q", member.Address(), found, position, err, want)
 	}
@@ -140,7 +140,7 @@ func (m mariadb) switchover(from, to string) {
 		if site == to {
 			continue
 		}
-		wantStray(m.t, all[site], all[to], "")
+		wantErrant(m.t, all[site], all[to], "")
 		if err := all[site].Follow(ctx, all[to].Address()); err != nil {
 			m.t.Fatalf("%s: %v", site, err)
 		}
@@ -366,9 +366,9 @@ func (m mariadb) failover() {
 	m.discard(all["remote"], primary)
 	all["city-a"].Close()
 	former := m.locked("city-a")["city-a"]
-	wantStray(m.t, former, m.control("city-b"), "up to GTID 0-1-")
-	wantStraySince(m.t, former, inspect(m.t, former).Written, "")
-	wantStraySince(m.t, former, database.GTIDs{{Server: 1, Sequence: 1}}, "up to GTID 0-1-")
+	wantErrant(m.t, former, m.control("city-b"), "up to GTID 0-1-")
+	wantErrantSince(m.t, former, inspect(m.t, former).Written, "")
+	wantErrantSince(m.t, former, database.GTIDs{{Server: 1, Sequence: 1}}, "up to GTID 0-1-")
 	if err := former.Follow(ctx, primary); !errors.Is(err, database.ErrRebuild) || inspect(m.t, former).Writable {
 		m.t.Fatalf("found %v, expected a fenced server that needs a rebuild", err)
 	}
@@ -475,7 +475,7 @@ func TestMariaDBRoles(t *testing.T) {
 	m.failover()
 
 	// city-a is a copy by now, whose log does not name all former primaries.
-	wantStray(t, m.control("remote"), m.control("city-a"), "")
+	wantErrant(t, m.control("remote"), m.control("city-a"), "")
 	m.sql("remote", "SET gtid_domain_id = 7; DELETE FROM shop.acknowledged LIMIT 1")
-	wantStray(t, m.control("remote"), m.control("city-b"), "up to GTID 7-3-1")
+	wantErrant(t, m.control("remote"), m.control("city-b"), "up to GTID 7-3-1")
 }

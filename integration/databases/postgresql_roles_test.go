@@ -181,8 +181,8 @@ func (o *operator) switchover(from, to string) time.Duration {
 	o.waitFor(to, "accepts writes", func(c database.Condition) bool { return c.Writable })
 	outage := time.Since(start)
 	o.sql(from, "SET synchronous_commit = local; VACUUM ANALYZE; CHECKPOINT")
-	wantStray(o.t, o.members[from], o.members[to], "")
-	wantStraySince(o.t, o.members[from], written, "")
+	wantErrant(o.t, o.members[from], o.members[to], "")
+	wantErrantSince(o.t, o.members[from], written, "")
 	primary := o.members[to].Address()
 	o.demote(from, primary)
 	o.waitFor(others[0], "follows "+to, func(c database.Condition) bool { return c.Follows == primary })
@@ -234,7 +234,7 @@ func TestPostgreSQLRoles(t *testing.T) {
 	o.testDeletedLog()
 	o.testLoss()
 	o.testRejected()
-	o.testStray()
+	o.testErrant()
 }
 
 // testObstacles revokes each documented privilege, and restores it with the statement that Inspect returns.
@@ -525,18 +525,18 @@ func (o *operator) testRejected() {
 	})
 }
 
-// testStray starts the primary that testRejected has replaced, and counts its transactions. Maintenance adds none.
-func (o *operator) testStray() {
+// testErrant starts the primary that testRejected has replaced, and counts its transactions. Maintenance adds none.
+func (o *operator) testErrant() {
 	o.t.Helper()
 	o.start("remote")
 	former, primary := o.control("remote"), o.control("city-a")
-	wantStray(o.t, former, primary, "")
+	wantErrant(o.t, former, primary, "")
 	before, err := former.InspectRole(o.t.Context())
 	if err != nil {
 		o.t.Fatal(err)
 	}
 	o.sql("remote", "ALTER DATABASE shop ALLOW_CONNECTIONS true;\n\\c shop\nINSERT INTO orders VALUES ('a');\n"+
 		"BEGIN; SAVEPOINT s; DELETE FROM orders; COMMIT;\nBEGIN; INSERT INTO orders VALUES ('b'); ROLLBACK;\nVACUUM ANALYZE orders; CHECKPOINT")
-	wantStray(o.t, former, primary, "2 after LSN ")
-	wantStraySince(o.t, former, before.Written, "2 after LSN ")
+	wantErrant(o.t, former, primary, "2 after LSN ")
+	wantErrantSince(o.t, former, before.Written, "2 after LSN ")
 }

@@ -131,7 +131,7 @@ func failover() plan.Run {
 			Losses:     []policy.Loss{policy.LossBetween("orders", at(6), at(8), 5*time.Second), policy.LossBetween("photos", at(-112), at(8), time.Minute)},
 			Statements: []plan.Statement{{Instance: orders}}, Lost: []policy.SiteID{"city-a"},
 		}}},
-		RealLosses: []plan.RealLoss{{Stray: plan.Stray{Instance: orders, Primary: "remote", Transactions: "0/4065A40 to 0/4065F00"}}},
+		RealLosses: []plan.RealLoss{{Errant: plan.Errant{Instance: orders, Primary: "remote", Transactions: "0/4065A40 to 0/4065F00"}}},
 	}
 }
 
@@ -172,7 +172,7 @@ func examples() []example {
 			"|2026-12-17 03:17:30 UTC|fence|ok|300ms|orders accepts no writes at city-a, city-b|"),
 		ofRun("switchover", switchover(), "|7s from the fence", "|Blocked writes|none|2s|", "|no loss|none was found. Files of photos", "|met for databases|"),
 		ofRun("stray", changed(switchover(), func(r *plan.Run) {
-			r.Stray, r.Outage.Goal, r.Moved = []plan.Stray{failover().RealLosses[0].Stray}, 7*time.Second, at(335.001)
+			r.Errant, r.Outage.Goal, r.Moved = []plan.Errant{failover().RealLosses[0].Errant}, 7*time.Second, at(335.001)
 			r.Diverted, r.Elsewhere = true, map[policy.ServiceID][]policy.SiteID{"shop": {"far"}, "mail": nil}
 		}), "|7s|7.1s from the fence", "healthy service|missed|", "0/4065F00). Files of photos", "are missing|missed|", "shop is at far instead of remote", "still gave other answers"),
 		ofRun("skipped", changed(switchover(), func(r *plan.Run) {
@@ -229,7 +229,7 @@ func withAllLosses(r *plan.Run) {
 		q.Losses = append(q.Losses, policy.Loss{Object: string(c), Condition: c, Since: at(0), Lag: time.Second, Goal: time.Minute, Sites: r.From[:1]})
 	}
 	r.Confirmed[0].Question, r.CaughtUp, r.Outage.Failed = q, []plan.Instance{{Object: "donated", Site: "city-b"}}, time.Time{}
-	r.RealLosses = []plan.RealLoss{{Stray: plan.Stray{Instance: r.CaughtUp[0], Primary: "remote"}}, {Stray: plan.Stray{Instance: r.CaughtUp[0]}, Error: "timeout"}}
+	r.RealLosses = []plan.RealLoss{{Errant: plan.Errant{Instance: r.CaughtUp[0], Primary: "remote"}}, {Errant: plan.Errant{Instance: r.CaughtUp[0]}, Error: "timeout"}}
 }
 
 func TestPages(t *testing.T) {

@@ -41,8 +41,8 @@ func TestWritePassesFence(t *testing.T) {
 			run := w.execute(ctx, Request{Kind: Switchover})
 			texts = append(recordTexts(run), alarmTexts(ctx, w, policy.AlarmLostTransactions)...)
 			w.locked(func() {
-				if !slices.Contains(source.Log, lost) || source.Writable() || len(run.Stray) != 1 {
-					t.Errorf("%s: found the losses %v, expected that city-a is fenced and keeps its transaction", engine, run.Stray)
+				if !slices.Contains(source.Log, lost) || source.Writable() || len(run.Errant) != 1 {
+					t.Errorf("%s: found the losses %v, expected that city-a is fenced and keeps its transaction", engine, run.Errant)
 				}
 			})
 			w.locked(func() { source.ShutDown(time.Now().Add(5 * time.Second)) })

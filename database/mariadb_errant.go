@@ -74,7 +74,7 @@ func (c mariaControl) history(ctx context.Context) (Position, error) {
 	return h, err
 }
 
-func (c mariaControl) stray(ctx context.Context, history Position) (string, error) {
+func (c mariaControl) errant(ctx context.Context, history Position) (string, error) {
 	r, err := one(c.query(ctx, "SELECT @@server_id AS server, @@gtid_binlog_state AS state"))
 	if err != nil {
 		return "", err

@@ -11,25 +11,25 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Stray has the transactions of a member that its primary lacks.
-type Stray struct {
+// Errant has the transactions of a member that its primary lacks.
+type Errant struct {
 	Instance
 	Primary      policy.SiteID `json:"primary"`
 	Transactions string        `json:"transactions"` // their place in the log
 }
 
-func (s Stray) String() string {
+func (s Errant) String() string {
 	return fmt.Sprintf("%s has transactions that %s lacks (%s)", s.Instance, s.Primary, s.Transactions)
 }
 
-// stray compares a member with its primary. Both must be reachable. It returns nil if the primary has
+// errant compares a member with its primary. Both must be reachable. It returns nil if the primary has
 // all transactions.
-func (m *member) stray(ctx context.Context, primary *member) (*Stray, error) {
-	found, err := replicaset.Stray(ctx, m.Session, primary.Session)
+func (m *member) errant(ctx context.Context, primary *member) (*Errant, error) {
+	found, err := replicaset.Errant(ctx, m.Session, primary.Session)
 	if err != nil || found == "" {
 		return nil, err
 	}
-	return &Stray{m.instance(), primary.Site, found}, nil
+	return &Errant{m.instance(), primary.Site, found}, nil
 }
 
 // mayReplace reports whether the run may make a member a replica, which can replace its data. A planned
@@ -50,7 +50,7 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
 	defer cancel()
-	found, err := m.stray(ctx, primary)
+	found, err := m.errant(ctx, primary)
 	if err != nil {
 		m.rejoin.Postpone(fmt.Errorf("can't look for transactions that %s lacks: %w. To continue without that, run pharos plan abort %s, then %s",
 			primary.Site, err, r.run.ID, r.run.withoutSource()))
@@ -60,30 +60,30 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 		r.searched = append(r.searched, m.Database.Name)
 	}
 	if found != nil {
-		m.needsRebuild, r.strays = false, append(r.strays, *found)
+		m.needsRebuild, r.errant = false, append(r.errant, *found)
 	}
 	return found == nil
 }
 
 // kept reports whether the run leaves a member as it is, because only that has some transactions.
 func (r *databases) kept(m *member) bool {
-	return slices.ContainsFunc(r.strays, func(s Stray) bool { return s.Instance == m.instance() })
+	return slices.ContainsFunc(r.errant, func(s Errant) bool { return s.Instance == m.instance() })
 }
 
-// strayRemedy returns the next steps after a run has kept a former primary.
-func (r *Run) strayRemedy() string {
+// errantRemedy returns the next steps after a run has kept a former primary.
+func (r *Run) errantRemedy() string {
 	return "That server keeps its data. Copy these changes to the new primary, then make the server a replica: " + r.withoutSource()
 }
 
-// strayAlarms returns an alarm for each former primary that a run has kept, until a run replaces its data.
-func (r records) strayAlarms() []policy.AlarmStatus {
+// errantAlarms returns an alarm for each former primary that a run has kept, until a run replaces its data.
+func (r records) errantAlarms() []policy.AlarmStatus {
 	var list []policy.AlarmStatus
 	for _, run := range r.runs {
-		for _, s := range run.Stray {
+		for _, s := range run.Errant {
 			if p := r.primaries[s.Object]; p.Run == run.ID && slices.Contains(p.Replaced, s.Site) {
 				list = append(list, policy.AlarmStatus{
 					Code: policy.AlarmLostTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/lost/%s/%s", s.Object, s.Site), Shared: true, Since: run.Moved,
-					Title: fmt.Sprintf("%s %s lost data: %s", run.Kind, run.ID, s), Separator: ". ", Detail: run.strayRemedy(), Command: "pharos plan report " + run.ID,
+					Title: fmt.Sprintf("%s %s lost data: %s", run.Kind, run.ID, s), Separator: ". ", Detail: run.errantRemedy(), Command: "pharos plan report " + run.ID,
 				})
 			}
 		}
@@ -104,7 +104,7 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) (list []w
 		if !m.Is(database.Replica) || m.State.Stopped != "" {
 			continue
 		}
-		found, err := m.stray(ctx, primary)
+		found, err := m.errant(ctx, primary)
 		if err != nil {
 			return []words.Obstacle{words.NewObstacle(fmt.Sprintf("can't look for errant transactions of %s: %v", m, err), "repair that, then run "+r.run.dryRun())}
 		}

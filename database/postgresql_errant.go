@@ -15,8 +15,8 @@ func (c pgControl) history(ctx context.Context) (Position, error) {
 	return WAL{LSN: lsn}, err
 }
 
-// stray reads the log of a former primary. Positions are not enough, because a fenced server writes log too.
-func (c pgControl) stray(ctx context.Context, history Position) (string, error) {
+// errant reads the log of a former primary. Positions are not enough, because a fenced server writes log too.
+func (c pgControl) errant(ctx context.Context, history Position) (string, error) {
 	if recovers, err := c.recovers(ctx); err != nil || recovers {
 		return "", err // a replica accepts no writes
 	}
