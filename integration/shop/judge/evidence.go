@@ -151,7 +151,8 @@ func (v *verdict) judgeOutage(r plan.Run) {
 		longest.From = v.Orders[i].Began
 	}
 	v.applied[EvidenceOutage]++
-	if longest.length() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
+	// An outage is known to be over only when an order has ended, and some applications need seconds for that.
+	if longest.length()-v.usualOrder() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
 	}
 }

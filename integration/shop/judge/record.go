@@ -224,6 +224,19 @@ func (r *Record) outages() []Period {
 	return list
 }
 
+// usualOrder returns the median duration of the acknowledged orders, or 0 if there are none.
+func (r *Record) usualOrder() time.Duration {
+	var durations []time.Duration
+	for _, o := range r.acknowledged(func(Order) bool { return true }) {
+		durations = append(durations, o.Ended.Sub(o.Began))
+	}
+	if len(durations) == 0 {
+		return 0
+	}
+	slices.Sort(durations)
+	return durations[len(durations)/2]
+}
+
 // describe returns the number and the times of some orders.
 func describe(orders []Order) string {
 	first, last := orders[0], orders[len(orders)-1]
