@@ -58,6 +58,7 @@ type Control struct {
 
 	mu     sync.Mutex // held during a command
 	locked bool
+	last   lastCheck
 }
 
 // controller controls the server of an engine. The methods have the meaning of those of Control. Its

@@ -42,6 +42,8 @@ type Engine struct {
 	WritableReplicas bool
 	// FullCopy is the option that keeps the rebuild program from reusing the data of a member; "" if it never does.
 	FullCopy string
+	// CrashUnsafe names the tables that can lose committed rows in a crash, on each member; "" if there are none.
+	CrashUnsafe string
 	// RestoresToServer reports whether a backup is loaded into an empty server. Otherwise, a restore
 	// creates a data directory.
 	RestoresToServer bool
@@ -64,9 +66,20 @@ type protocol struct {
 	install func(ctx context.Context, dsn, member string) (installer, string, error)
 	compare comparing
 
-	listsFolders string // a query: see Server.kept
-	usesReserve  string // a query: see Watch
-	retention    string // a query: see Server.Retention
+	listsFolders string                                           // a query: see Server.kept
+	usesReserve  string                                           // a query: see Watch
+	retention    string                                           // a query: see Server.Retention
+	spill        string                                           // statements: see Server.DiskFull; "" if there are none
+	clients      func(context.Context, session) ([]Client, error) // see State.Connected
+}
+
+// NoLoss returns the statement that a move has lost no commit, with its condition. crashUnsafe is that of the Engine.
+// No log shows the rows that such tables have lost, and a member that lacks them can be promoted later.
+func NoLoss(crashUnsafe string) string {
+	if crashUnsafe == "" {
+		return "Data loss: none"
+	}
+	return "Data loss: none, unless " + crashUnsafe + " have lost rows in a crash"
 }
 
 // Engines returns all supported engines.

@@ -11,6 +11,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
@@ -30,8 +31,9 @@ var MariaDB = Engine{
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	ReplicaAdvice:    "Run %s on each replica that does not use this account yet, while its replication is stopped.",
 	NodesRepoint:     true,
+	CrashUnsafe:      "MyISAM tables",
 	RestoresToServer: true,
-	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders, mariaUsesReserve, mariaRetention},
+	protocol:         &protocol{openMariaDB, readMariaDB, observeMariaDB, controlMariaDB, queuedMariaDB, dsnMariaDB, addressMariaDB, checkBackupMariaDB, installMariaDB, mariaComparing, mariaListsFolders, mariaUsesReserve, mariaRetention, "", clientsMariaDB},
 }
 
 // mariaSession is a connection to MariaDB.
@@ -198,14 +200,20 @@ func (all mariaSessions) waitIn(states ...string) bool {
 // be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
 func (all mariaSessions) diskFull() bool { return all.waitIn(mariaNoSpace) && all.waitIn("Commit") }
 
-// clients counts the sessions that mariaClients selects for an account.
-func (all mariaSessions) clients(account string) (n int) {
+// clients returns the IDs of the sessions that mariaClients selects for an account, in the order of mariaDisconnect.
+func (all mariaSessions) clients(account string) []int {
+	var others, waiting []int
 	for _, r := range all {
-		if !slices.Contains([]string{"system user", "event_scheduler", account}, r["User"]) && !strings.HasPrefix(r["Command"], "Binlog Dump") {
-			n++
+		id, _ := strconv.Atoi(r["Id"])
+		switch {
+		case slices.Contains([]string{"system user", "event_scheduler", account}, r["User"]), strings.HasPrefix(r["Command"], "Binlog Dump"):
+		case strings.HasPrefix(r["State"], "Waiting for semi-sync"):
+			waiting = append(waiting, id)
+		default:
+			others = append(others, id)
 		}
 	}
-	return n
+	return append(others, waiting...)
 }
 
 func queuedMariaDB(ctx context.Context, s session) (bool, error) {

@@ -140,7 +140,7 @@ func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, 
 	if err != nil {
 		return Condition{}, err
 	}
-	next.Delay, next.DiskFull, next.Clients = mariaDelay(sources), sessions.diskFull(), sessions.clients(r["account"])
+	next.Delay, next.DiskFull, next.Clients = mariaDelay(sources), sessions.diskFull(), len(sessions.clients(r["account"]))
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err
 }

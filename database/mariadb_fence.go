@@ -1,8 +1,10 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 
 	"github.com/go-sql-driver/mysql"
@@ -41,13 +43,11 @@ BEGIN NOT ATOMIC
 END`
 
 func (c mariaControl) fence(ctx context.Context) (disconnected int, err error) {
-	if err := c.drainCommits(ctx); err != nil {
-		return 0, err
-	}
+	draining := c.drainCommits(ctx)
 	for {
 		r, err := one(c.query(ctx, mariaFence))
 		if err != nil {
-			return disconnected, err
+			return disconnected + c.fenceInParts(ctx), cmp.Or(draining, err)
 		}
 		n, err := strconv.Atoi(r["disconnected"])
 		disconnected += n
@@ -55,6 +55,28 @@ func (c mariaControl) fence(ctx context.Context) (disconnected int, err error) {
 			return disconnected, err
 		}
 	}
+}
+
+// fenceInParts executes the parts of mariaFence one by one, after that has failed: a privilege may be missing, or the
+// space for a temporary table. It returns the number of ended sessions. Their errors repeat the first one.
+func (c mariaControl) fenceInParts(ctx context.Context) (disconnected int) {
+	const closeServer = "SET GLOBAL read_only = 1"
+	_, _ = c.query(ctx, closeServer) // first, so that the clients which return can't write
+	account, _ := one(c.query(ctx, "SELECT substring_index(user(), '@', 1) AS name"))
+	sessions, _ := listSessions(ctx, c)
+	for _, id := range sessions.clients(account["name"]) {
+		if _, err := c.query(ctx, fmt.Sprint("KILL CONNECTION ", id)); err == nil {
+			disconnected++
+		}
+	}
+	for _, statement := range []string{
+		closeServer, // it may have waited for those sessions
+		"BEGIN NOT ATOMIC IF @@read_only THEN" + mariaAdmit + " END IF; END",
+		"BEGIN NOT ATOMIC IF @@read_only THEN CALL pharos.keep_fence(TRUE); END IF; END",
+	} {
+		_, _ = c.query(ctx, statement)
+	}
+	return disconnected
 }
 
 // drainCommits gives the commits of a pair the time to be confirmed, and blocks further writes meanwhile.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -33,8 +34,47 @@ const mariaStartApplying = "BEGIN NOT ATOMIC START SLAVE SQL_THREAD; SHOW CONTRI
 const mariaLossy = "commits do not wait until a replica has them and both logs are on disk, because semi-synchronous replication has timed out, " +
 	"or rpl_semi_sync_master_wait_point, rpl_semi_sync_master_wait_no_slave, sync_binlog or innodb_flush_log_at_trx_commit was changed: run CALL pharos.keep_role('primary')"
 
+// mariaPulse leaves out the status variables: for any of them, the server adds up those of all sessions.
+const mariaPulse = `
+SELECT concat_ws(' ', @@gtid_binlog_pos, @@gtid_slave_pos, @@read_only, @@global.tx_read_only, length(@@init_connect), @@sync_binlog,
+  @@innodb_flush_log_at_trx_commit, @@rpl_semi_sync_master_enabled, @@rpl_semi_sync_master_timeout, @@rpl_semi_sync_master_wait_point,
+  @@rpl_semi_sync_master_wait_no_slave) AS activity`
+
+// mariaReplicaPulse are columns of SHOW ALL SLAVES STATUS. The relay log changes with each start of replication.
+var mariaReplicaPulse = []string{"Master_Host", "Master_Port", "Slave_IO_Running", "Slave_SQL_Running", "Gtid_IO_Pos", "Relay_Log_File", "Relay_Log_Space"}
+
+func (c mariaControl) pulse(ctx context.Context, role Role) (pulse, error) {
+	r, err := one(c.query(ctx, mariaPulse))
+	if err != nil {
+		return pulse{}, err
+	}
+	parts := []string{r["activity"]}
+	if role == Primary {
+		sessions, err := listSessions(ctx, c)
+		return pulse{activity: fmt.Sprint(parts, sessions.replicasAndCommits())}, err
+	}
+	sources, err := c.query(ctx, mariaReplication)
+	for _, source := range sources {
+		parts = append(parts, words.Each(mariaReplicaPulse, func(column string) string { return source[column] })...)
+	}
+	return pulse{activity: fmt.Sprint(parts)}, err
+}
+
+// replicasAndCommits identifies the sessions of replicas, and those whose commit waits. The latter change each second.
+func (all mariaSessions) replicasAndCommits() (list []string) {
+	for _, r := range all {
+		switch state := r["State"]; {
+		case strings.HasPrefix(r["Command"], "Binlog Dump"):
+			list = append(list, r["Id"])
+		case state == "Commit", state == mariaNoSpace, strings.HasPrefix(state, "Waiting for semi-sync"):
+			list = append(list, r["Id"], r["Time"])
+		}
+	}
+	return list
+}
+
 func (c mariaControl) pair(ctx context.Context) (PairState, error) {
-	r, obstacles, err := c.pairSettings(ctx)
+	r, _, obstacles, err := c.pairStatus(ctx)
 	if err != nil {
 		return PairState{}, err
 	}
@@ -65,19 +105,33 @@ END`
 
 // pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
 func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []string, err error) {
-	if status, err = one(c.query(ctx, mariaPairStatus)); err != nil {
+	status, replica, obstacles, err := c.pairStatus(ctx)
+	if err != nil {
 		return nil, nil, err
+	}
+	reviewed, err := c.reviewPair(ctx, replica)
+	return status, append(reviewed, obstacles...), err
+}
+
+func (c mariaControl) reviewPair(ctx context.Context, replica bool) ([]string, error) {
+	list, err := c.privileges(ctx, replica)
+	if err != nil {
+		return nil, err
+	}
+	gaps, err := c.listed(ctx, "pair_gaps", "the routines for a pair are missing")
+	return words.Each(append(list, gaps...), words.Obstacle.String), err
+}
+
+// pairStatus returns the result of mariaPairStatus, and the obstacles in the replication of the server.
+func (c mariaControl) pairStatus(ctx context.Context) (status row, replica bool, obstacles []string, err error) {
+	if status, err = one(c.query(ctx, mariaPairStatus)); err != nil {
+		return nil, false, nil, err
 	}
 	sources, err := c.query(ctx, mariaReplication)
 	if err != nil {
-		return nil, nil, err
+		return nil, false, nil, err
 	}
-	list, err := c.privileges(ctx, len(sources) > 0)
-	if err != nil {
-		return nil, nil, err
-	}
-	gaps, err := c.listed(ctx, "pair_gaps", "the routines for a pair are missing")
-	list = append(append(list, gaps...), sourceObstacles(sources)...)
+	list := sourceObstacles(sources)
 	if delay := mariaDelay(sources); delay != nil {
 		list = append(list, *delay)
 	}
@@ -88,7 +142,7 @@ func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles [
 		list = append(list, words.NewObstacle(n+" replicas can confirm commits, so that a former primary would not be fenced",
 			"on each replica outside the pair, remove rpl_semi_sync_slave_enabled from the configuration, and run SET GLOBAL rpl_semi_sync_slave_enabled = 0; STOP SLAVE IO_THREAD; START SLAVE IO_THREAD"))
 	}
-	return status, words.Each(list, words.Obstacle.String), err
+	return status, len(sources) > 0, words.Each(list, words.Obstacle.String), nil
 }
 
 // waitFor can't name the replica: MariaDB accepts the confirmation of any.

@@ -10,7 +10,7 @@ func TestMariaSessions(t *testing.T) {
 		{"User": "app", "State": mariaNoSpace, "Time": "3"},
 		{"User": "app", "State": "Commit", "Time": "0"},
 	}
-	if n := all.clients("pharos_admin"); n != 2 || all.diskFull() {
+	if n := len(all.clients("pharos_admin")); n != 2 || all.diskFull() {
 		t.Errorf("found %d clients, and a full disk without a queue: %v", n, all.diskFull())
 	}
 	if all[4]["Time"] = "1"; !all.diskFull() {

@@ -49,7 +49,11 @@ func (p PairState) Reaches(written, applied Position) (connects, overwrites bool
 
 // pairController has the methods of a controller for a member of a pair.
 type pairController interface {
+	// pulse returns the pulse of a server whose role was the given one at the last check.
+	pulse(ctx context.Context, role Role) (pulse, error)
 	pair(ctx context.Context) (PairState, error)
+	// reviewPair returns the obstacles that pair leaves out, because they are slow to find.
+	reviewPair(ctx context.Context, replica bool) ([]string, error)
 	waitFor(ctx context.Context, replica State) error
 	prepareReplica(ctx context.Context, primary string) (started string, err error)
 	stopWaiting(ctx context.Context) error
@@ -57,7 +61,7 @@ type pairController interface {
 	flush(ctx context.Context) error
 }
 
-// Pair returns the state of a member of a pair. It is cheap, changes nothing and needs no lock.
+// Pair returns the state of a member of a pair, with only a part of its obstacles: see Check. It changes nothing and needs no lock.
 func (c *Control) Pair(ctx context.Context) (PairState, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

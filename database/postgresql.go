@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,7 +30,7 @@ var PostgreSQL = Engine{
 	AppliesOnPromotion: true,
 	PromotesLate:       true,
 	SyncBlocksWrites:   true,
-	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders, pgUsesReserve, pgRetention},
+	protocol:           &protocol{openPostgreSQL, readPostgreSQL, observePostgreSQL, controlPostgreSQL, queuedPostgreSQL, dsnPostgreSQL, addressPostgreSQL, checkBackupPostgreSQL, installPostgreSQL, pgComparing, pgListsFolders, pgUsesReserve, pgRetention, pgSpill, clientsPostgreSQL},
 }
 
 // pgSession is a connection to PostgreSQL.
@@ -38,8 +39,22 @@ type pgSession struct {
 	// cut closes the sockets of this connection. After a timeout, the driver would otherwise ask the
 	// server for 15 s to cancel the query.
 	cut context.CancelFunc
-	// frequent has the queries that are planned only once, each with its statement after the first use.
-	frequent map[string]*pgconn.StatementDescription
+	// prepared has the statements of the frequent queries after their first use. It is nil behind a connection pool.
+	prepared map[string]*pgconn.StatementDescription
+}
+
+// pgFrequent are the queries that nodes repeat without end. Planning them costs the server far more than running them.
+var pgFrequent = []string{pgPulse, pgState, pgStandbys, pgQueued, pgStarting, pgCondition, pgPair, pgPairObstacles, pgClients, pgAwaitsLog}
+
+// pgPID returns the process ID of a session. A pool makes up the process ID that it announces.
+const pgPID = "SELECT pg_backend_pid() AS pid"
+
+// direct reports whether a session is on the server itself, from its column pid. Only then does it prepare statements.
+func (s *pgSession) direct(r row) bool {
+	if r["pid"] == fmt.Sprint(s.conn.PID()) {
+		s.prepared = map[string]*pgconn.StatementDescription{}
+	}
+	return s.prepared != nil
 }
 
 func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
@@ -47,7 +62,13 @@ func openPostgreSQL(ctx context.Context, dsn string) (session, error) {
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}
-	return dialPostgreSQL(ctx, cfg)
+	s, err := dialPostgreSQL(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	r, _ := one(s.query(ctx, pgPID)) // the next query has the same error
+	s.direct(r)
+	return s, nil
 }
 
 // errPooled rejects a connection pool. It shares the session with the lock among clients, and replicas
@@ -82,15 +103,15 @@ func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error)
 
 // execute runs statements, or a frequent query as a prepared statement.
 func (s *pgSession) execute(ctx context.Context, text string) (_ []*pgconn.Result, err error) {
-	statement, frequent := s.frequent[text]
-	if !frequent {
+	if s.prepared == nil || !slices.Contains(pgFrequent, text) {
 		return s.conn.Exec(ctx, text).ReadAll()
 	}
+	statement := s.prepared[text]
 	if statement == nil {
 		if statement, err = s.conn.Prepare(ctx, "pharos_"+rand.Text(), text, nil); err != nil {
 			return nil, err
 		}
-		s.frequent[text] = statement
+		s.prepared[text] = statement
 	}
 	result := s.conn.ExecPrepared(ctx, statement.Name, nil, nil, nil).Read()
 	return []*pgconn.Result{result}, result.Err

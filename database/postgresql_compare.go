@@ -42,7 +42,7 @@ func openPostgreSQLReader(ctx context.Context, dsn, catalog string) (session, er
 	if err != nil {
 		return nil, err
 	}
-	s.frequent = map[string]*pgconn.StatementDescription{pgState: nil, pgStandbys: nil, pgAwaitsLog: nil}
+	s.prepared = map[string]*pgconn.StatementDescription{}
 	return s, nil
 }
 
@@ -75,7 +75,7 @@ func (s pgReader) pendingCommits(ctx context.Context) (string, error) {
 }
 
 func (s pgReader) catalogs(ctx context.Context) ([]catalog, error) {
-	rows, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname NOT IN ('template0', 'template1') ORDER BY 1")
+	rows, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname NOT IN ('template0', 'template1') AND "+pgValid+" ORDER BY 1")
 	return words.Each(rows, func(r row) catalog { return catalog{r["datname"], r["datallowconn"] != "t"} }), err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // pgControl controls a PostgreSQL server from database postgres. That is the only database that stays open
@@ -62,15 +63,13 @@ func controlPostgreSQL(ctx context.Context, dsn string) (controller, error) {
 		return nil, &Error{StatementFailed, fmt.Errorf("found PostgreSQL %s, expected 15 or newer", version)}
 	}
 	r, err := one(classified{s}.query(ctx, pgBegin))
-	if err == nil && r["pid"] != fmt.Sprint(s.conn.PID()) { // a pool makes up the process ID that it announces
+	if err == nil && !s.direct(r) {
 		err = &Error{InvalidDSN, errPooled}
 	}
 	if err != nil {
 		s.close()
 		return nil, err
 	}
-	// Each voter runs these five times a second. Planning them costs the server far more than running them.
-	s.frequent = map[string]*pgconn.StatementDescription{pgState: nil, pgStandbys: nil, pgStarting: nil, pgCondition: nil, pgPair: nil, pgPairObstacles: nil}
 	return pgControl{classified{s}, cfg.Host, strconv.Itoa(int(cfg.Port)), cfg}, nil
 }
 
@@ -103,8 +102,14 @@ func (c pgControl) unlock(ctx context.Context) error {
 	return err
 }
 
+// PostgreSQLApplication is an SQL condition for the rows of pg_database that belong to applications. An interrupted DROP DATABASE
+// leaves an invalid database. Nobody can connect to that, and ALTER DATABASE ends the session that tries to change it.
+const PostgreSQLApplication = `datname <> 'postgres' AND NOT datistemplate AND ` + pgValid
+
+const pgValid = `datconnlimit <> -2`
+
 // pgApplications selects the databases that a fence closes.
-const pgApplications = `(SELECT * FROM pg_database WHERE datname <> 'postgres' AND NOT datistemplate)`
+const pgApplications = `(SELECT * FROM pg_database WHERE ` + PostgreSQLApplication + `)`
 
 // pgStarting has the sessions that are not listed in pg_stat_activity yet, but may have passed the check of
 // ALLOW_CONNECTIONS. Each holds a lock on its database from that check until it is listed.
@@ -289,41 +294,41 @@ func (c pgControl) closeDatabases(ctx context.Context) error {
 // = off) would be missing in the position otherwise.
 const pgFlush = `SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'pharos', 'fenced')`
 
+// fence executes each of its parts, even if an earlier part has failed. The first error names the cause.
 func (c pgControl) fence(ctx context.Context) (disconnected int, err error) {
 	if recovers, err := c.recovers(ctx); err != nil || recovers {
 		return 0, err // a replica accepts no writes
 	}
-	if err := c.closeDatabases(ctx); err != nil {
-		// One pass, because clients return to the databases that are still open. The first error names the cause.
-		_ = c.settle(ctx)
-		sessions, _ := c.query(ctx, pgDisconnect)
-		return len(slices.DeleteFunc(sessions, func(s row) bool { return s["protected"] == "t" })), err
-	}
+	closing := c.closeDatabases(ctx)
 	ended := map[string]bool{}
-	for {
-		if err := c.settle(ctx); err != nil {
-			return len(ended), err
+	left, ending := c.endSessions(ctx, ended)
+	// Clients return to a database that is still open, so further passes would never end.
+	for left > 0 && closing == nil && ending == nil {
+		if !supervise.Sleep(ctx, 10*time.Millisecond) {
+			return len(ended), &Error{StatementFailed, fmt.Errorf("%s did not end", words.Count(left, "session"))}
 		}
-		sessions, err := c.query(ctx, pgDisconnect)
-		if err != nil {
-			return len(ended), err
-		}
-		for _, s := range sessions {
-			if s["protected"] == "t" {
-				return len(ended), &Error{PrivilegeMissing, fmt.Errorf("the session of superuser %s with process ID %s can't be ended: close it", s["usename"], s["pid"])}
-			}
-			ended[s["pid"]] = true
-		}
-		if len(sessions) == 0 {
-			_, err = c.query(ctx, pgFlush)
-			return len(ended), err
-		}
-		select {
-		case <-ctx.Done():
-			return len(ended), &Error{StatementFailed, fmt.Errorf("%s did not end", words.Count(len(sessions), "session"))}
-		case <-time.After(10 * time.Millisecond):
+		left, ending = c.endSessions(ctx, ended)
+	}
+	_, flushing := c.query(ctx, pgFlush)
+	return len(ended), cmp.Or(closing, ending, flushing)
+}
+
+// endSessions ends the sessions of applications, and adds their process IDs to a set. It returns how many it has found.
+func (c pgControl) endSessions(ctx context.Context, ended map[string]bool) (found int, err error) {
+	sessions, err := c.query(ctx, pgDisconnect) // a session whose start hangs must not delay this
+	if err == nil && len(sessions) == 0 {
+		if err = c.settle(ctx); err == nil {
+			sessions, err = c.query(ctx, pgDisconnect)
 		}
 	}
+	for _, s := range sessions {
+		if s["protected"] == "t" {
+			err = &Error{PrivilegeMissing, fmt.Errorf("the session of superuser %s with process ID %s can't be ended: close it", s["usename"], s["pid"])}
+			continue
+		}
+		ended[s["pid"]] = true
+	}
+	return len(sessions), err
 }
 
 // pgDisconnect returns the sessions of applications, and ends them.

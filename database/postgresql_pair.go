@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // pgPairObstacles returns the cause and the next step of each obstacle that WaitFor can't remove.
@@ -74,11 +76,26 @@ func namesSeveral(names string) bool {
 // connection of a replica that has reconnected would block all commits until wal_sender_timeout.
 func onlyStandby(name string) string { return `ANY 1 ("` + strings.ReplaceAll(name, `"`, `""`) + `")` }
 
+// pgPulse needs few positions: each commit, each fence and each change of a database or role writes log.
+const pgPulse = `
+SELECT concat(pg_conf_load_time(), (SELECT array_agg(xmin) FROM pg_db_role_setting)) AS settings,
+  CASE WHEN pg_is_in_recovery()
+    THEN row(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), pg_is_wal_replay_paused(),
+      (SELECT row(pid, status, received_tli) FROM pg_stat_get_wal_receiver()))::text
+    ELSE row(pg_current_wal_insert_lsn(), pg_current_wal_flush_lsn(),
+      (SELECT array_agg(row(pid, state, sync_state, flush_lsn)) FROM pg_stat_get_wal_senders()))::text END AS activity`
+
+func (c pgControl) pulse(ctx context.Context, _ Role) (pulse, error) {
+	r, err := one(c.query(ctx, pgPulse))
+	return pulse{activity: r["activity"], settings: r["settings"]}, err
+}
+
 func (c pgControl) pair(ctx context.Context) (PairState, error) {
-	r, obstacles, err := c.pairSettings(ctx)
+	r, err := one(c.query(ctx, pgPair))
 	if err != nil {
 		return PairState{}, err
 	}
+	obstacles := nameObstacles(ownName(r))
 	if namesSeveral(r["names"]) {
 		obstacles = append(obstacles, fmt.Sprintf("synchronous_standby_names is '%s', so that other replicas can confirm commits: name only the other member of the pair", r["names"]))
 	}
@@ -97,11 +114,13 @@ func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []
 	if settings, err = one(c.query(ctx, pgPair)); err != nil {
 		return nil, nil, err
 	}
-	rows, err := c.query(ctx, pgPairObstacles)
-	for _, r := range rows {
-		obstacles = append(obstacles, r["cause"]+": "+r["next"])
-	}
+	obstacles, err = c.reviewPair(ctx, false)
 	return settings, append(obstacles, nameObstacles(ownName(settings))...), err
+}
+
+func (c pgControl) reviewPair(ctx context.Context, _ bool) ([]string, error) {
+	rows, err := c.query(ctx, pgPairObstacles)
+	return words.Each(rows, func(r row) string { return r["cause"] + ": " + r["next"] }), err
 }
 
 // nameObstacles returns the reason why a primary can't wait for the replica with a name, nil if it can.

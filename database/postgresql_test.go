@@ -19,7 +19,8 @@ func TestPostgreSQLSessionTerminates(t *testing.T) {
 	deadline, closed := time.Now().Add(time.Minute), make(chan error, 1)
 	_ = listener.SetDeadline(deadline)
 	go func() {
-		s, err := openPostgreSQL(t.Context(), fmt.Sprintf("postgres://pharos@%s?sslmode=disable", listener.Addr()))
+		cfg, _ := ParsePostgreSQL(fmt.Sprintf("postgres://pharos@%s?sslmode=disable", listener.Addr())) // it is valid
+		s, err := dialPostgreSQL(t.Context(), cfg)
 		if err == nil {
 			s.close()
 		}

@@ -64,6 +64,12 @@ func WentBack(p, earlier Position) bool {
 	return !p.Covers(earlier)
 }
 
+// Forked reports whether two positions are on different timelines. Their order then says nothing about lost log.
+func Forked(p, other Position) bool {
+	wal, is := p.(WAL)
+	return is && wal.Timeline != other.(WAL).Timeline
+}
+
 // State is the state of a server at a moment.
 type State struct {
 	Role Role
@@ -98,6 +104,8 @@ type State struct {
 
 	// Kept are the folders with former data on the host of the server. Only Server.Read sets it.
 	Kept []Folder
+	// Connected are the clients with a session over the network, sorted. Only Server.Read sets it.
+	Connected []Client
 }
 
 // Standby is a replica as its primary sees it.
@@ -170,6 +178,8 @@ type Server struct {
 	timeline uint32    // that a PostgreSQL replica last streamed in this session
 	folders  []Folder  // see State.Kept
 	listed   time.Time // when they were last read
+	clients  []Client  // see State.Connected
+	surveyed time.Time // when they were last read
 }
 
 // session is a connection to a server.
@@ -206,7 +216,7 @@ func (s *Server) Read(ctx context.Context) (State, error) {
 		s.written = state.Written
 	}
 	if err == nil {
-		state.Kept = s.kept(ctx)
+		state.Kept, state.Connected = s.kept(ctx), s.connected(ctx)
 		return s.withTimeline(state), nil
 	}
 	s.written = nil // a primary that returns must be asked at once whether its writes wait
@@ -244,6 +254,7 @@ func (s *Server) connect(ctx context.Context) error {
 		return connectError(ctx, err)
 	}
 	s.session, s.timeline, s.listed = next, 0, time.Time{}
+	s.clients, s.surveyed = nil, time.Time{}
 	return nil
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 )
@@ -114,7 +115,7 @@ func (d *staged) singleUser(ctx context.Context, statements string, watch func([
 }
 
 // allowConnections has the effect of database.Control.Fence or Open, without the procedural language of the backup.
-const allowConnections = "UPDATE pg_catalog.pg_database SET datallowconn = %t WHERE datname <> 'postgres' AND NOT datistemplate\n"
+const allowConnections = "UPDATE pg_catalog.pg_database SET datallowconn = %t WHERE " + database.PostgreSQLApplication + "\n"
 
 func (*postgreSQL) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
 	const next = "pharos: next file of the log"
@@ -168,7 +169,7 @@ func (*postgreSQL) listen(ctx context.Context, d *staged, host, port string) (*p
 }
 
 func (*postgreSQL) applications() (name, text string) {
-	return "postgres", "SELECT datname FROM pg_catalog.pg_database WHERE datname <> 'postgres' AND NOT datistemplate ORDER BY 1"
+	return "postgres", "SELECT datname FROM pg_catalog.pg_database WHERE " + database.PostgreSQLApplication + " ORDER BY 1"
 }
 
 func (*postgreSQL) ask(ctx context.Context, d *staged, name, text string) (column []string, _ error) {
