@@ -134,6 +134,7 @@ const (
 	AlarmErrantTransactions AlarmCode = "database-errant-transactions"
 	AlarmFenceFailed        AlarmCode = "database-fence-failed"
 	AlarmNoWrites           AlarmCode = "database-no-writes"
+	AlarmLingeringClients   AlarmCode = "database-lingering-clients"
 
 	AlarmPrimaryDown        AlarmCode = "database-primary-down"
 	AlarmRunsAlone          AlarmCode = "database-runs-alone"

@@ -43,6 +43,7 @@ const (
 	PrimarySilent      WriteState = "no-reply"
 	PrimaryReadOnly    WriteState = "read-only"   // or fenced
 	CommitsHang        WriteState = "hanging"     // the log does not advance, as with a full disk
+	DiskFull           WriteState = "disk-full"   // writes fail if a table must grow
 	CommitsWait        WriteState = "unconfirmed" // for a synchronous replica
 	NoPrimary          WriteState = "no-primary"
 	CompetingPrimaries WriteState = "several-primaries" // the writes of one of them will be lost

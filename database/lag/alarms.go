@@ -33,6 +33,8 @@ type PlanState struct {
 	// behind, or "". Its consequences raise no further alarms.
 	Absent string
 	Opens  bool // the automatic failover opens a fenced primary when that is safe
+	// TTL is the longest TTL of the services that follow or need the database.
+	TTL time.Duration
 }
 
 // Problems has the recent problems of replicas, by the cause of their alarm.
@@ -54,7 +56,7 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 	for _, s := range all {
 		found := []policy.AlarmStatus{s.primariesAlarm(plans[s.Database], now), recent.closedAlarm(s, plans[s.Database], now)}
 		for _, m := range s.Members {
-			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now))
+			found = append(found, recent.stoppedAlarm(s, m, plans[s.Database], now), s.diskAlarm(m), s.lingeringAlarm(m, plans[s.Database], now))
 			if a := s.memberAlarm(m, recent.missed(s, m, plans[s.Database], now), now); !plans[s.Database].covers(a.Code, m) {
 				a.DependsOn = s.dependencies(a.Code, m)
 				found = append(found, a)
@@ -158,6 +160,18 @@ func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) poli
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Database: s.Database, Since: p.since, Title: "no reachable member accepts writes", Detail: text,
+	}
+}
+
+// diskAlarm returns the alarm about a primary whose disk is full, or the zero value.
+func (s Status) diskAlarm(m Member) policy.AlarmStatus {
+	if m.DiskFull.IsZero() || !m.Known() || m.ReadOnly {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/disk", Database: s.Database, Since: m.DiskFull,
+		Title: "the disk of the primary at " + m.Site + " is full", Separator: ", ", Detail: "so writes fail as soon as a table must grow",
+		Advice: "make room there, or switch over: this starts no automatic failover",
 	}
 }
 

@@ -46,6 +46,7 @@ func (r Report) view(name string, now time.Time) (view Status) {
 	for _, m := range r.Databases[i].Members {
 		if m = m.aged(age, now); age > MaxReportAge {
 			m.Reason, m.Error, m.Stopped, m.Unconfirmed, m.Disconnected = NotMeasured, "", "", time.Time{}, time.Time{}
+			m.Lingering = nil
 		}
 		view.Members = append(view.Members, m)
 	}
@@ -92,7 +93,7 @@ func combine(d database.Config, views []Status) Status {
 		if !best.Known() {
 			best = best.completed(views)
 		}
-		s.Members = append(s.Members, best.withWitnesses(views))
+		s.Members = append(s.Members, best.withWitnesses(views).withFindings(views))
 	}
 	return s
 }
@@ -112,6 +113,24 @@ func (m Member) completed(views []Status) Member {
 	}
 	if slices.ContainsFunc(views, func(v Status) bool { return v.Member(m.Site).Lost != "" }) {
 		m.Synchronous = time.Time{} // that node may have reached the primary for longer
+	}
+	return m
+}
+
+// withFindings adds the results of slow checks that only some nodes have yet, or still: a node forgets the clients of a
+// former primary when it restarts.
+func (m Member) withFindings(views []Status) Member {
+	for _, v := range views {
+		seen := v.Member(m.Site)
+		if !seen.Known() || seen.Role != m.Role {
+			continue
+		}
+		if m.DiskFull.IsZero() && m.Known() {
+			m.DiskFull = seen.DiskFull
+		}
+		if len(m.Lingering) == 0 {
+			m.Lingering, m.Replaced = seen.Lingering, seen.Replaced
+		}
 	}
 	return m
 }

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	interval = time.Second
-	timeout  = 2 * time.Second
+	interval     = time.Second
+	timeout      = 2 * time.Second
+	diskInterval = 5 * time.Second
 	// replicaDelay is the time between the measurements of a primary and its replicas. A replica that receives changes
 	// at once has then reached the position of the primary.
 	replicaDelay = 200 * time.Millisecond
@@ -141,6 +142,8 @@ func (p *Prober) startPolls(ctx context.Context) *sync.WaitGroup {
 		for i, m := range t.members {
 			server := database.NewServer(t.Engine, t.Members[i].Monitor)
 			polls.Go(func() { p.poll(ctx, t, m, server) })
+			disk := database.NewServer(t.Engine, t.Members[i].Monitor)
+			polls.Go(func() { p.pollDisk(ctx, m, disk) })
 		}
 	}
 	return &polls
@@ -157,6 +160,27 @@ func (p *Prober) poll(ctx context.Context, t *tracker, m *member, server *databa
 			return
 		case <-tick:
 		}
+	}
+}
+
+// pollDisk checks the disk of a member while that is a primary, until ctx ends. It has a session of its own, so
+// that a slow disk delays no other measurement.
+func (p *Prober) pollDisk(ctx context.Context, m *member, server *database.Server) {
+	defer server.Close()
+	for supervise.Sleep(ctx, diskInterval) {
+		p.mu.Lock()
+		primary := m.err == nil && m.state.Role == database.Primary
+		p.mu.Unlock()
+		if !primary {
+			server.Close()
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, diskInterval)
+		full, _ := server.DiskFull(limited) // any other error says nothing about the disk
+		cancel()
+		p.mu.Lock()
+		m.noteDisk(full, time.Now())
+		p.mu.Unlock()
 	}
 }
 

@@ -69,6 +69,10 @@ type Member struct {
 	Unconfirmed time.Time `json:"unconfirmed_since,omitzero" doc:"a primary should wait for replicas, but too few confirm its commits since then"`
 	Stalled     bool      `json:"stalled,omitempty" doc:"writes wait on a primary, and its log has not advanced since the measurement before"`
 	Steady      time.Time `json:"steady_since,omitzero" doc:"a primary has had these values of read_only and stalled since then"`
+	DiskFull    time.Time `json:"disk_full_since,omitzero" doc:"a primary can't extend its files since then"`
+
+	Lingering []database.Client `json:"lingering_clients,omitempty" doc:"clients that it had as the primary and still has, although another member accepts the writes; at most 5"`
+	Replaced  time.Time         `json:"replaced_at,omitzero" doc:"with lingering_clients: the last time at which it accepted writes"`
 
 	Kept []database.Folder `json:"kept_folders,omitempty" doc:"former data that rebuilds have kept on its host, at most 10 folders"`
 
@@ -115,7 +119,7 @@ func (s Status) Missed(m Member) bool { return s.RPO > 0 && m.Received != nil &&
 // OK reports whether the state of all members is known and no member has a problem.
 func (s Status) OK() bool {
 	return len(s.Primaries()) == 1 && !s.closed() && !slices.ContainsFunc(s.Members, func(m Member) bool {
-		return !m.Known() && m.Reason != Idle || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m)
+		return !m.Known() && m.Reason != Idle || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m) || !m.DiskFull.IsZero()
 	})
 }
 

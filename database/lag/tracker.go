@@ -45,6 +45,8 @@ type member struct {
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
 	stalled     bool      // see Member.Stalled
 	steady      time.Time // see Member.Steady
+	diskFull    time.Time // see Member.DiskFull
+	writers     writers   // also after it has become a replica
 	// Of a replica:
 	mode, lost   Mode      // lost is the mode before the primary stopped waiting
 	synchronous  time.Time // see Member.Synchronous
@@ -98,10 +100,23 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	if state.Role == database.Primary && !state.ReadOnly && m != t.source {
 		t.allowFor(m)
 	}
+	if state.Role == database.Primary && !state.ReadOnly {
+		m.writers.add(state.Connected, end)
+	}
 	if state.Role == database.Primary {
 		t.addPrimary(m)
 	} else {
+		m.diskFull = time.Time{}
 		t.addReplica(m, last)
+	}
+}
+
+// noteDisk records whether the disk of a primary is full.
+func (m *member) noteDisk(full bool, now time.Time) {
+	if !full {
+		m.diskFull = time.Time{}
+	} else if m.diskFull.IsZero() {
+		m.diskFull = now
 	}
 }
 
@@ -263,6 +278,9 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	if m.err != nil {
 		s.Error = m.err.Error()
 	}
+	if lingering := t.lingering(m); len(lingering) > 0 {
+		s.Lingering, s.Replaced = lingering, m.writers.until
+	}
 	replaced := m.err != nil && s.Role == database.Primary && !noPrimary(primaryErr)
 	if m.read.IsZero() || replaced {
 		s.Role = database.Unknown // a primary that failed may return as a replica
@@ -270,7 +288,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	switch {
 	case s.Role == database.Primary && s.Known():
 		s.Unconfirmed, s.Required = m.unconfirmed, m.state.Required
-		s.Stalled, s.Steady = m.stalled, m.steady
+		s.Stalled, s.Steady, s.DiskFull = m.stalled, m.steady, m.diskFull
 	case s.Role == database.Replica:
 		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {
@@ -283,6 +301,15 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 		}
 	}
 	return s
+}
+
+// lingering returns Member.Lingering.
+func (t *tracker) lingering(m *member) []database.Client {
+	open := func(m *member) bool { return m.err == nil && m.state.Role == database.Primary && !m.state.ReadOnly }
+	if m.err != nil || open(m) || !slices.ContainsFunc(t.members, open) {
+		return nil
+	}
+	return m.writers.among(m.state.Connected, m.read)
 }
 
 // unknown returns the reason why the state of a member is unknown, and its start. The reason is empty if it is known.

@@ -53,6 +53,8 @@ func (s Status) primaryWrites(m Member) policy.Writes {
 		w.State = policy.CommitsWait
 	case m.Stalled:
 		w.State = policy.CommitsHang
+	case !m.DiskFull.IsZero():
+		w.State, w.Since = policy.DiskFull, m.DiskFull
 	}
 	return w
 }

@@ -50,7 +50,8 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			all := n.databases()
-			list, recent = lag.Alarms(all, n.withFailovers(databasePlans(all, n.memberCluster(), n.plans)), recent, clock())
+			states := n.withTTLs(n.withFailovers(databasePlans(all, n.memberCluster(), n.plans)))
+			list, recent = lag.Alarms(all, states, recent, clock())
 			return list
 		}
 	}
@@ -103,6 +104,22 @@ func databasePlans(all []lag.Status, members replicaset.Cluster, plans *plan.Run
 			states[s.Database] = lag.PlanState{
 				Moving: record.Move.Run != "", Blocking: record.Move.Blocks, Promoted: plans.PromotionAdvice(ctx, s.Database, s.Primaries()),
 			}
+		}
+	}
+	return states
+}
+
+// withTTLs adds the time for which clients may still use the address of a former primary.
+func (n *Node) withTTLs(states map[string]lag.PlanState) map[string]lag.PlanState {
+	for _, service := range n.state().running.settings.Policy.Services {
+		databases := service.Needs.Databases
+		if service.Follows.Database != "" {
+			databases = []string{service.Follows.Database}
+		}
+		for _, name := range databases {
+			s := states[name]
+			s.TTL = max(s.TTL, service.TTL)
+			states[name] = s
 		}
 	}
 	return states

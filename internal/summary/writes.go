@@ -51,6 +51,9 @@ func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 	case out.unanswered:
 	case len(out.unwritable) > 0:
 		out.Level, out.Note = policy.Critical, "down: "+out.unwritable[0].Database+" accepts no writes"
+		if out.unwritable[0].Writes.State == policy.DiskFull { // some writes still succeed
+			out.Note = "down: the disk of " + out.unwritable[0].Database + " is full"
+		}
 	case out.BlockedBy != "":
 		out.Level, out.Note = policy.Critical, "writes blocked by run "+out.BlockedBy
 	case len(out.Unmeasured) > 0:
@@ -69,6 +72,8 @@ func writesText(d *policy.DatabaseStatus) string {
 		text += primary + " is read-only or fenced"
 	case policy.CommitsHang:
 		text += "commits hang on " + primary + "; check its disk, its locks and its synchronous replica"
+	case policy.DiskFull:
+		text = fmt.Sprintf("%s can't store more data: the disk of %s is full", d.Database, primary)
 	case policy.CommitsWait:
 		text += primary + " waits for a synchronous replica"
 	case policy.CompetingPrimaries:
