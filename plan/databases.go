@@ -32,12 +32,13 @@ type databases struct {
 	sets     []replicaSet
 	began    time.Time // of this owner's work
 	backlog  backlog
-	errant   []Errant             // that this owner or an earlier owner has found
+	errant   []Errant            // that this owner or an earlier owner has found
 	searched []string            // see Run.Searched
 	losses   []RealLoss          // that this owner has measured
 	catchUps map[string]*catchUp // by database, from the first check of step sync
 	far      *members            // outside the pair of a switchover, which does not depend on them
 	quiet    quietPeriod         // of a failover within a pair
+	holds    holds
 }
 
 // replicaSet has the members of one database.
@@ -103,6 +104,7 @@ func (r *databases) action(s Step) *action {
 func (r *databases) close() {
 	r.members.close()
 	r.far.close()
+	r.holds.close()
 }
 
 // inspect reads the state of all members, and then the stored records. With the locks, no other
@@ -115,6 +117,7 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 	r.markSpares(ctx, all)
 	for _, m := range r.members.list {
 		m.differs = slices.Contains(all.primaries[m.Database.Name].Diverged, m.Site)
+		m.claimed = r.claimedByVoters(m, all)
 	}
 	return all, err
 }

@@ -36,6 +36,9 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 	}
 	for _, s := range r.sets {
 		a.obstacles = append(a.obstacles, r.unusable("databases."+s.Name+".rebuild", s.Rebuild)...)
+		if s.Failover != nil {
+			r.assessHold(ctx, s, all, &a)
+		}
 		if s.restored {
 			r.assessRestored(ctx, s, all, &a)
 			continue

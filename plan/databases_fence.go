@@ -26,7 +26,11 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 		case m.Err != nil:
 			unknown = append(unknown, m.outage().String())
 		case m.pending(all):
-			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, all.primaries[m.Database.Name].Run))
+			by := "the voters"
+			if all.promoting(m.Database.Name, m.Site) {
+				by = all.primaries[m.Database.Name].Run
+			}
+			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, by))
 		case m.State.Writable:
 			open = append(open, fmt.Sprintf("%s accepts writes of %s", m, words.Count(m.State.Clients, "client")))
 		}
@@ -102,8 +106,14 @@ func (r *databases) fence(ctx context.Context) error {
 	if err := r.mayChange(ctx); err != nil {
 		return err
 	}
-	if err := r.members.inspect(ctx); err != nil {
+	if err := r.takeHolds(ctx); err != nil {
 		return err
+	}
+	if _, err := r.inspect(ctx); err != nil {
+		return err
+	}
+	if c := r.checkClaims(); !c.Met { // the next check rolls the run back
+		return errors.New(c.Text)
 	}
 	return r.blockWrites(ctx)
 }
@@ -133,10 +143,11 @@ func (r *databases) blockWrites(ctx context.Context) error {
 	return failed
 }
 
-// pending reports whether a member can become a primary at any time, because another run has started to
-// promote it.
+// pending reports whether a member can become a primary at any time, because another run or a voter has
+// started to promote it.
 func (m *member) pending(all records) bool {
-	return m.Database.Engine.PromotesLate && m.State.Role == database.Replica && all.promoting(m.Database.Name, m.Site)
+	promoting := m.claimed || all.promoting(m.Database.Name, m.Site)
+	return promoting && m.Database.Engine.PromotesLate && m.State.Role == database.Replica
 }
 
 // reopen opens the former primaries again, unless a promotion has started.

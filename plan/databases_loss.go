@@ -12,8 +12,8 @@ import (
 // RealLoss is the loss of an unplanned run, from the log of the former primary after its return.
 type RealLoss struct {
 	Errant        // without transactions if none were lost
-	Run   string `json:"run"`             // that has replaced the primary; it may have ended before the return
-	Error string `json:"error,omitempty"` // why the log could not be searched; "" if it was
+	Run    string `json:"run"`             // that has replaced the primary; it may have ended before the return
+	Error  string `json:"error,omitempty"` // why the log could not be searched; "" if it was
 }
 
 func (l RealLoss) String() string {

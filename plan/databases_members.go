@@ -23,6 +23,7 @@ type member struct {
 	*replicaset.Member
 	rejoin       *replicaset.Rejoin
 	differs      bool  // the record says that only a full copy makes it a replica
+	claimed      bool  // see claimedByVoters
 	former       bool  // it was a primary, and is no replica yet
 	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
 	copying      bool  // the rebuild program runs
@@ -31,7 +32,7 @@ type member struct {
 	unsearched bool
 	spare      bool              // see markSpares
 	reached    database.Position // its highest position as a primary; nil at first
-	reverted    bool              // it went back from there
+	reverted   bool              // it went back from there
 }
 
 func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }

@@ -107,17 +107,27 @@ func (r *Runner) PromotionAdvice(ctx context.Context, name string, primaries []s
 }
 
 // Move returns the effect on a database of the runs among the stored entries. It is replicaset.Cluster.Move.
-func (r *Runner) Move(entries []policy.Entry, database string) replicaset.Move {
-	return r.cluster.decoded.records(entries).move(database)
+func (r *Runner) Move(entries []policy.Entry, database, holder string) replicaset.Move {
+	return r.cluster.decoded.records(entries).move(database, holder)
 }
 
-func (r records) move(database string) (m replicaset.Move) {
+func (r records) move(database, holder string) (m replicaset.Move) {
+	hold := func(yields bool) {
+		m.Yields = yields && (m.Yields || !m.Holds)
+		m.Holds = true
+	}
 	for i := range r.runs {
 		if run := &r.runs[i]; !run.State.Final() && slices.Contains(run.Databases, database) {
 			m.Run, m.Blocks = run.ID, m.Blocks || !run.promoted()
 			if run.holds() && !run.stuck(time.Now()) { // a stuck rollback may wait for a lost primary
-				m.Holds, m.Yields = true, run.yields() && (m.Yields || !m.Holds)
+				hold(run.yields())
 			}
+		}
+	}
+	if holder != "" && !r.released(holder) {
+		hold(true) // the hold never delays the replacement of a primary
+		if _, err := r.find(holder); err != nil {
+			m.Unknown = holder
 		}
 	}
 	last := r.primaries[database]

@@ -101,6 +101,9 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	if reason := r.passedFence(ctx); reason != "" {
 		return Condition{Text: reason, futile: true}
 	}
+	if c := r.checkClaims(); !c.Met {
+		return c
+	}
 	all, err := readRecords(ctx, r.cluster)
 	if err != nil {
 		return unchecked(err)

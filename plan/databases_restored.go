@@ -64,7 +64,14 @@ func (r *databases) noteInstalled() {
 // checkFenceStep is checkFenced for the step fence. A planned run records the positions of the fenced sources
 // before it chooses a state, so the restored data has them, whichever node continues the run.
 func (r *databases) checkFenceStep(ctx context.Context) Condition {
+	held := r.checkHolds(ctx)
 	c := r.checkFenced(ctx)
+	if claims := r.checkClaims(); !claims.Met {
+		return claims
+	}
+	if c.Met && !held.Met {
+		return held
+	}
 	if !c.Met || len(r.run.Restores) == 0 {
 		return c
 	}

@@ -16,6 +16,12 @@ import (
 // lostSourceTimeout limits the program of the hook fence in unplanned runs.
 const lostSourceTimeout = 10 * time.Second
 
+// The pause after a program has failed doubles with each failure, between these limits.
+const (
+	firstHookBackoff = 100 * time.Millisecond
+	maxHookBackoff   = 5 * time.Second
+)
+
 // Hook is a program that runs before a step makes its own change. It must allow repeated calls.
 type Hook struct {
 	Exec    []string      // program and arguments; {from} and {to} are replaced by sites; nil if there is none
@@ -29,9 +35,19 @@ type hooks struct {
 	started   bool  // the program of the hook start has succeeded
 	stopped   bool  // the program of the hook fence has run
 	stopError error // why applications may still run; nil if that program has succeeded for all sites
+
+	failures map[string]hookFailure // by program, until it succeeds
 }
 
-func newHooks(x *execution) resource { return &hooks{execution: x} }
+// hookFailure delays the next call of a program.
+type hookFailure struct {
+	at      time.Time
+	backoff time.Duration
+}
+
+func newHooks(x *execution) resource {
+	return &hooks{execution: x, failures: map[string]hookFailure{}}
+}
 
 func (h *hooks) action(s Step) *action {
 	switch {
@@ -143,9 +159,25 @@ func (h *hooks) absent(ctx context.Context) []policy.SiteID {
 	return slices.DeleteFunc(h.run.absentSites(status), func(s policy.SiteID) bool { return !slices.Contains(h.run.From, s) })
 }
 
-// runHook runs the program of a hook. If its arguments have {from}, it runs for all sites that the
-// services leave, at the same time. It leaves out the absent sites.
+// runHook runs the program of a hook. If that has failed before, it first waits for the backoff.
 func (h *hooks) runHook(ctx context.Context, program []string, timeout time.Duration) error {
+	name := strings.Join(program, " ")
+	last, failed := h.failures[name]
+	if failed && !supervise.Sleep(ctx, time.Until(last.at.Add(last.backoff))) {
+		return ctx.Err()
+	}
+	err := h.runForSites(ctx, program, timeout)
+	if err == nil {
+		delete(h.failures, name)
+	} else {
+		h.failures[name] = hookFailure{time.Now(), min(max(2*last.backoff, firstHookBackoff), maxHookBackoff)}
+	}
+	return err
+}
+
+// runForSites runs a program. If its arguments have {from}, it runs for all sites that the
+// services leave, at the same time. It leaves out the absent sites.
+func (h *hooks) runForSites(ctx context.Context, program []string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var all supervise.WaitGroup

@@ -3,7 +3,6 @@ package plan
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -26,6 +25,13 @@ const (
 	withoutSearch   protection = "search"   // no transactions of a replica's own are found
 	withoutIdentity protection = "identity" // all servers look the same
 	withoutGuard    protection = "guard"    // no node fences a replaced primary
+
+	withoutHoldRegister     protection = "hold register"      // the voters learn of a run only from its record
+	withoutMajorityToOpen   protection = "majority to open"   // a voter that is cut off reads its own copy of the hold
+	withoutPendingClaims    protection = "pending claims"     // the claim of a PostgreSQL replica can be abandoned
+	withoutSettledQuorum    protection = "settled quorum"     // any node takes over a planned run
+	withoutFenceOfReverted  protection = "fence of reverted"  // a reverted primary stays open while its replica is claimed
+	withoutSearchOfReplaced protection = "search of replaced" // any record of a primary ends the search for errant transactions
 )
 
 // The faults of the joint simulation begin at a tick of the world, or at a call of a run or a voter.
@@ -47,28 +53,10 @@ var (
 	mistakes = []string{"revert", "revert", "empty", "write to the replica", "delete log"}
 )
 
-// unsearched is a session that finds no errant transactions.
-type unsearched struct{ replicaset.Session }
-
-func (unsearched) Errant(context.Context, database.Position) (string, error) { return "", nil }
-
-// anonymous is a session on a server without an identity.
-type anonymous struct{ replicaset.Session }
-
-func (s anonymous) Pair(ctx context.Context) (database.PairState, error) {
-	state, err := s.Session.Pair(ctx)
-	state.Identity = ""
-	return state, err
-}
-
 func (p *process) connect(ctx context.Context, db *Database, m Member) (replicaset.Session, error) {
 	session, err := p.client.Connect(ctx, db, m)
-	switch {
-	case err != nil:
-	case p.w.without == withoutSearch:
-		session = unsearched{session}
-	case p.w.without == withoutIdentity:
-		session = anonymous{session}
+	if err == nil && p.w.without != "" {
+		session = ruleless{session, p.w, m.Site}
 	}
 	return session, err
 }
@@ -76,8 +64,9 @@ func (p *process) connect(ctx context.Context, db *Database, m Member) (replicas
 // jointNight is a schedule, and the run that the operator starts in it.
 type jointNight struct {
 	schedule
-	request Request       // without Kind if there is no run
-	after   time.Duration // until the request
+	request    Request       // without Kind if there is no run
+	after      time.Duration // until the request
+	sourceLost bool          // before the request, after it has run alone
 }
 
 func randomJointNight(seed int) jointNight {
@@ -87,9 +76,13 @@ func randomJointNight(seed int) jointNight {
 	case choice < 9:
 		n.request = within(Switchover, "city-b")
 	case choice < 12:
-		n.request = Request{Kind: Switchover, Plan: "p", Reason: "r"}
+		n.request = toRemote
 	case choice < 13:
+		n.request, n.sourceLost = within(Failover, "city-b"), true
+	case choice < 14:
 		n.request = within(Failover, "city-b")
+	case choice < 16:
+		n.request = failoverToRemote
 	}
 	for range 1 + r.IntN(3) {
 		at := jointCalls[r.IntN(len(jointCalls))]
@@ -102,7 +95,9 @@ func randomJointNight(seed int) jointNight {
 			n.faults = append(n.faults, at)
 		}
 	}
-	if n.request.Kind != Failover && r.IntN(4) == 0 {
+	if n.request.Kind != "" && r.IntN(6) == 0 {
+		n.faults = append(n.faults[:r.IntN(2)], cutVoterAndOwner(r)...)
+	} else if n.request.Kind != Failover && r.IntN(4) == 0 {
 		n.faults = n.faults[:r.IntN(2)]
 		n.faults = append(n.faults, fault{
 			call: "tick", number: 24 + r.IntN(10), effect: mistakes[r.IntN(len(mistakes))], site: allSites[r.IntN(4)/3], length: time.Duration(r.Int64N(int64(4 * time.Second))),
@@ -113,10 +108,18 @@ func randomJointNight(seed int) jointNight {
 	return n
 }
 
+// cutVoterAndOwner returns faults that keep the record of a run from a voter, and then take the owner and its locks away.
+func cutVoterAndOwner(r *rand.Rand) []fault {
+	length := func() time.Duration { return time.Duration(r.Int64N(int64(25 * time.Second))) }
+	cut := fault{call: "store run", number: 1 + r.IntN(4), effect: "cut", node: allNodes[r.IntN(5)/2].Name, length: length()}
+	call := []string{"fenced", "store primary", "promote", "open", "reverse"}[r.IntN(5)]
+	return []fault{cut, {call: call, number: 1, effect: "crash", length: length()}}
+}
+
 // play acts as the operator, and judges the end.
 func (n jointNight) play(ctx context.Context, w *world) {
 	w.locked(w.takeSnapshots)
-	if n.request.Kind == Failover { // the primary runs alone, and is lost
+	if n.sourceLost {
 		w.stopServer("city-b", 4*time.Second)
 		time.Sleep(4 * time.Second)
 		w.locked(func() { w.switchOff("city-a") })
@@ -202,23 +205,18 @@ func (w *world) needsChoice(ctx context.Context) (needed bool) {
 	return needed && len(w.criticalAlarms(ctx)) > 0 && !slices.ContainsFunc(w.operated().overviews(), promotion.Overview.Possible)
 }
 
-// checkFence is called when city-a has acknowledged a write. Voters may lift the fence of a run until they have its
-// record, and so does a snapshot.
+// refenceTime is the time that the nodes have to fence a server that has returned from a snapshot without its fence.
+const refenceTime = 2 * time.Second
+
+// checkFence is called when city-a has acknowledged a write.
 func (w *world) checkFence() {
-	run, before := w.lastRun, w.lastWrite
-	w.lastWrite = time.Now()
+	run := w.lastRun
 	fence := run.record(StepFence)
-	fenced := run.Planned() && run.State == Running && run.Moved.IsZero() && fence != nil && fence.Result == "ok"
-	if fenced && !w.has("revert") && before.Before(fence.Ended) && w.lastCut.Before(fence.Ended) && w.allHold() && time.Since(fence.Ended) > 2*time.Second {
+	leaving := run.Planned() && run.State == Running && run.Moved.IsZero() && run.To != "city-a"
+	fenced := fence != nil && fence.Result == "ok"
+	if leaving && fenced && past(w.reverted.Add(refenceTime)) {
 		w.violate("city-a acknowledges a write, although the step fence has ended")
 	}
-}
-
-// allHold reports whether all nodes have the record of a run that holds the database.
-func (w *world) allHold() bool {
-	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return !new(decodedEntries).records(slices.Collect(maps.Values(n.entries))).move("orders").Holds
-	})
 }
 
 // TestJointSchedules runs the real Runner and the real promotion.Manager on each node. PHAROS_SEED=N begins with that night.

@@ -21,7 +21,7 @@ func (m *member) claim(ctx context.Context) (register.Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, replicaset.RequestTimeout)
 	defer cancel()
 	state, err := m.Session.Pair(ctx)
-	change.Started = state.Started
+	change.Started, change.Pending = state.Started, m.Database.Engine.PromotesLate
 	return change, err
 }
 

@@ -5,18 +5,30 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
 // Runs and automatic promotions take turns at a database with a pair. They learn of each other only
-// through the records of package replicaset. No acknowledged commit depends on that: the register protects these.
+// through the records and the hold of package replicaset. No acknowledged commit depends on that: the register protects these.
 
 // holds reports whether a run is between the start of its fence and the end of its step redirect.
 func (r *Run) holds() bool {
 	fencing := !r.Blocked.IsZero() || r.position(r.Step) >= r.position(StepFence)
 	return fencing && r.Moved.IsZero() && !r.State.Final()
+}
+
+// released reports whether the record of a run shows that its hold no longer counts.
+func (r records) released(holder string) bool {
+	run, err := r.find(holder)
+	if err != nil {
+		return false
+	}
+	redirected := !run.Moved.IsZero()
+	ended := run.State.Final() || r.replacement(holder) != ""
+	return redirected || ended || run.stuck(time.Now())
 }
 
 // yields reports whether the voters may replace a primary that is down, although the run forbids claims.

@@ -94,8 +94,7 @@ func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a
 		if end := r.quietEnd(s); !r.claimsAtOnce(s) && time.Now().Before(end) {
 			a.warnings = append(a.warnings, fmt.Sprintf("the failover takes effect at %s at the earliest, after 60s without confirmed commits%s", timeOfDay(end), s.streamingRemedy()))
 		}
-	case errors.Is(err, replicaset.ErrNoMajority):
-		a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "start the nodes with the role plan, see pharos cluster status"))
+	case errors.Is(err, replicaset.ErrNoMajority): // assessHold names that
 	case r.run.Database == "" || !partner.Is(database.Primary): // it has other obstacles
 	case err != nil || now.State != register.Free || partner.State.Required == 0:
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("the pair of %s is not in sync", s.Name),

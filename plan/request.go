@@ -191,6 +191,9 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 		run.From, run.To = []policy.SiteID{plan.To}, r.returnsTo(ctx, plan, status)
 	}
 	run.Databases, run.Datasets = plan.databaseNames(), plan.datasetNames()
+	for _, d := range plan.Databases {
+		run.CrashUnsafe = cmp.Or(run.CrashUnsafe, d.Engine.CrashUnsafe)
+	}
 	if err := r.chooseRestores(ctx, plan, &run, status); err != nil {
 		return nil, run, err
 	}

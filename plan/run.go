@@ -108,6 +108,8 @@ type Run struct {
 	// Databases and Datasets name the data that the run moves.
 	Databases []string `json:"databases,omitempty"`
 	Datasets  []string `json:"datasets,omitempty"`
+	// CrashUnsafe is that of the engine of one of these databases; "" if none has such tables.
+	CrashUnsafe string `json:"crash_unsafe,omitempty"`
 	// Restores has the data that the run restores from recovery points.
 	Restores []Restore `json:"restores,omitempty"`
 

@@ -31,7 +31,8 @@ type Runner struct {
 	host    host
 	kinds   []func(*execution) resource
 	log     *slog.Logger
-	quorum  replicaset.QuorumWatch // used only by the goroutine of Run
+	// settled is replicaset.QuorumWatch.Settled. Only the goroutine of Run calls it.
+	settled func(quorum bool, now time.Time) bool
 
 	comparisons *comparisons
 
@@ -59,7 +60,7 @@ func (d *driver) superseded(run Run, node policy.NodeID) bool {
 func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	cluster.decoded = &decodedEntries{}
 	return &Runner{
-		cluster: cluster, host: realHost, kinds: resourceKinds, log: log,
+		cluster: cluster, host: realHost, kinds: resourceKinds, log: log, settled: new(replicaset.QuorumWatch).Settled,
 		cfg: cfg, driven: map[string]*driver{}, checks: map[string]Forecast{}, comparisons: newComparisons(),
 	}
 }
@@ -174,17 +175,12 @@ func (r *Runner) follow(ctx context.Context, all records) {
 			d = nil
 		}
 		plan := cfg.planOf(run.Request)
-		settling := run.Started.Before(r.awake) && time.Since(r.awake) < settleTime
-		if d != nil || settling || !run.executable(plan) {
+		if d != nil || !run.executable(plan) {
 			continue
 		}
-		m := newMachine(run, *plan)
-		if run.Owner == cfg.Node {
-			m.TakeOver(cfg.Node) // also after a restart of this node
-		} else if !r.takeOver(ctx, cfg, m, all) {
-			continue
+		if m := newMachine(run, *plan); r.takeOver(ctx, cfg, m, all) {
+			r.start(ctx, m, *plan)
 		}
-		r.start(ctx, m, *plan)
 	}
 }
 

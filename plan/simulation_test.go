@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -46,6 +47,7 @@ type fault struct {
 	effect string
 	length time.Duration
 	site   policy.SiteID // for an effect on a site or a server
+	node   policy.NodeID // that is cut off; "" for the node that makes the call
 	used   bool
 }
 
@@ -123,6 +125,9 @@ func (w *world) trigger(p *process, call string) {
 		return
 	}
 	w.calls[call]++
+	if call == "store run" && w.calls["fence"] > 0 { // the owner records its fence
+		w.trigger(p, "fenced")
+	}
 	if a := w.sites["city-a"]; call == "promote" && w.engine.PromotesLate && w.has("revert") {
 		w.revertedLate = w.revertedLate || a.Writable() && time.Since(a.StartsAt) < 2*tick && w.ReplicationFault("city-b") == ""
 	}
@@ -135,9 +140,6 @@ func (w *world) trigger(p *process, call string) {
 		if until.After(w.quietFrom) {
 			w.quietFrom = until
 		}
-		if slices.Contains([]string{"cut", "isolate"}, f.effect) && until.After(w.lastCut) {
-			w.lastCut = until
-		}
 		switch f.effect {
 		case "freeze":
 			p.frozenUntil = until
@@ -147,7 +149,7 @@ func (w *world) trigger(p *process, call string) {
 		case "panic":
 			panic("bug")
 		case "cut":
-			p.cutUntil = until
+			w.node(cmp.Or(f.node, p.Name)).cutUntil = until
 		case "blind":
 			p.blindUntil = until
 		case "isolate":
@@ -169,6 +171,9 @@ func (w *world) trigger(p *process, call string) {
 				at.Revert(databasetest.Server{Foreign: true, Unfenced: true})
 			}
 			at.ShutDown(until)
+			if at.id == "city-a" {
+				w.reverted = until
+			}
 		case "write to the replica":
 			if b := w.sites["city-b"]; w.engine.WritableReplicas && b.Up() && b.Source != "" {
 				b.Fenced = false
@@ -205,7 +210,9 @@ func (w *world) delay(call string) time.Duration {
 func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
 	by, r := p.Name, Run{}
 	if e.Kind == policy.KindRun && json.Unmarshal(e.Value, &r) == nil {
-		w.lastRun = r
+		if r.ID != w.lastRun.ID || r.rank() >= w.lastRun.rank() {
+			w.lastRun = r
+		}
 		w.logf("%s: %s %s, term %d: %s at %s: %s", by, r.Kind, r.ID, r.Term, r.State, r.Step, r.Problem)
 	} else {
 		w.logf("%s: %s %s", by, e.Kind, e.Value)

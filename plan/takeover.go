@@ -10,27 +10,50 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// takeOver makes this node the owner of another node's run, if it must continue the run or roll it
-// back. It reports whether it did. The owner must be unreachable, and so must all eligible nodes with
-// an earlier name. If the new site has no such node, a command of an operator chooses the node.
-// A run within a pair needs no command, because it keeps the voters from repairing the database.
+// takeOver makes this node the owner of a run that it does not execute, if it must continue the run or
+// roll it back. It reports whether it did.
 func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all records) bool {
 	status, err := r.cluster.State(ctx)
 	if err != nil {
 		return false
 	}
-	settled := r.quorum.Settled(status.HasQuorum, time.Now())
-	if !unreachable(status, m.Owner) {
+	settled := r.settled(status.HasQuorum, time.Now())
+	justAwake := m.Started.Before(r.awake) && time.Since(r.awake) < settleTime
+	justStarted := m.Owner == cfg.Node && len(m.Steps) == 0 && !m.Started.Before(r.awake)
+	if justAwake || !settled && !justStarted && all.needsQuorum(m.Run) {
 		return false
 	}
-	command := all.commands[m.ID].stamp
+	if m.Owner == cfg.Node { // the run is new, or this node has restarted
+		m.TakeOver(cfg.Node)
+		return true
+	}
+	return unreachable(status, m.Owner) && r.replaceOwner(cfg, m, all, status, settled)
+}
+
+// needsQuorum reports whether a node must have had quorum for some time before it takes over a run. Its
+// record may be old otherwise, and replace the newer records of another owner.
+func (r records) needsQuorum(run Run) bool {
+	command, given := r.newCommand(run)
+	undoes := run.State == RollingBack || given && command.Action == "abort"
+	return run.Planned() && !undoes
+}
+
+// replaceOwner is takeOver for the run of an unreachable node. The first reachable node at the new site
+// continues it. If there is none, a command of an operator chooses the node, or a node at the source steps in.
+func (r *Runner) replaceOwner(cfg Config, m *Machine, all records, status policy.Status, settled bool) bool {
 	next, err := cfg.owner(status, m.To)
-	standsIn := err != nil && settled && cfg.standIn(status, &m.Run) == cfg.Node
-	switch at := cfg.sourceRollbackAt(m.Run, status, all); {
-	case next == cfg.Node, err != nil && command.Node == cfg.Node && command.Compare(m.Command) > 0, standsIn && m.Database != "" && at.IsZero():
+	noneAtTarget := err != nil
+	command := all.commands[m.ID].stamp
+	chosen := noneAtTarget && command.Node == cfg.Node && command.Compare(m.Command) > 0
+	standsIn := noneAtTarget && settled && cfg.standIn(status, &m.Run) == cfg.Node
+	rollbackAt := cfg.sourceRollbackAt(m.Run, status, all)
+	// A run within a pair needs no command, because it keeps the voters from repairing the database.
+	completesPair := standsIn && m.Database != "" && rollbackAt.IsZero()
+	switch {
+	case next == cfg.Node, chosen, completesPair:
 		r.log.Warn("continuing the run of an unreachable node", "run", m.ID, "node", m.Owner)
 		m.TakeOver(cfg.Node)
-	case standsIn && !at.IsZero() && !status.Now.Before(at):
+	case standsIn && !rollbackAt.IsZero() && !status.Now.Before(rollbackAt):
 		r.log.Warn("rolling back the run of an unreachable node", "run", m.ID, "node", m.Owner)
 		m.RollBackAt(cfg.Node, time.Now())
 	default:

@@ -79,7 +79,7 @@ func (n *node) hasMajority(w *world) bool {
 
 func (p *process) leader() (leader policy.NodeID) {
 	_ = p.do("", func() error {
-		if p.hasMajority(p.w) {
+		if p.hasMajority(p.w) || p.w.without == withoutMajorityToOpen {
 			leader = p.Name
 		}
 		return nil
@@ -105,6 +105,10 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 		call = ""
 	}
 	err = p.do(call, func() (err error) {
+		if p.w.without == withoutMajorityToOpen && c.Kind == register.Read && !p.hasMajority(p.w) {
+			now = p.registers[c.Database]
+			return nil
+		}
 		for !p.hasMajority(p.w) {
 			if !p.pause(ctx, tick) {
 				return ctx.Err()
@@ -115,7 +119,8 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 		if now, err = before.Apply(c, register.Token{Index: before.Token.Index + 1}); c.Kind != register.Read {
 			p.w.logf("%s: register: %+v: %v", p.Name, c, err)
 		}
-		all[c.Database], p.w.voters.registers = now, all
+		all[c.Database] = p.w.withoutRule(c.Database, now)
+		p.w.voters.registers, p.registers = all, all
 		return err
 	})
 	return now, err
@@ -124,7 +129,7 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 func (p *process) send(to policy.NodeID, message []byte) {
 	var receiver *promotion.Manager
 	_ = p.do("", func() error {
-		if n := p.w.nodes[slices.IndexFunc(allNodes, func(n Node) bool { return n.Name == to })]; p.w.connected(p.node, n) {
+		if n := p.w.node(to); p.w.connected(p.node, n) {
 			receiver = n.process.manager
 		}
 		return nil

@@ -63,9 +63,8 @@ type world struct {
 	calls      map[string]int // number of calls of each kind
 	stamps     uint32
 	quietFrom  time.Time // end of the last fault
-	lastCut    time.Time // end of the last fault of the network between nodes
-	lastWrite  time.Time // that city-a has acknowledged
-	lastRun    Run       // the record that was stored last
+	reverted   time.Time // when city-a started from a snapshot; zero if it has not
+	lastRun    Run       // the record with the highest rank, of the last run
 	history    []string
 	violations []string
 
@@ -161,6 +160,10 @@ func (w *world) run(ctx context.Context) {
 	}
 }
 
+func (w *world) node(name policy.NodeID) *node {
+	return w.nodes[slices.IndexFunc(allNodes, func(n Node) bool { return n.Name == name })]
+}
+
 func past(t time.Time) bool { return !time.Now().Before(t) }
 
 func (w *world) logf(format string, args ...any) {
@@ -183,7 +186,7 @@ func (w *world) violate(format string, args ...any) {
 func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
 	p.client = p.newClient()
-	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, Move: p.move, Commit: p.Commit}
+	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, Move: p.move, Get: p.Get, Commit: p.Commit}
 	p.guard = &replicaset.Guard{Cluster: members, State: p.state, Log: slog.New(slog.DiscardHandler), Databases: func() []Database { return p.runner.config().Databases() }}
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,
@@ -193,6 +196,9 @@ func (w *world) boot(ctx context.Context, n *node) {
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.dial, p.exec, w.executable}, w.kinds
+	if w.without == withoutSettledQuorum {
+		p.runner.settled = func(bool, time.Time) bool { return true }
+	}
 	for _, other := range w.nodes {
 		n.seen[other.Name] = time.Now().Add(-voteExpiry)
 	}
@@ -216,8 +222,8 @@ func (p *process) start(part func(context.Context) error) {
 	w.running.Go(func() { _ = run(p.ctx) }) // it has no errors
 }
 
-func (p *process) move(entries []policy.Entry, database string) replicaset.Move {
-	m := p.runner.Move(entries, database)
+func (p *process) move(entries []policy.Entry, database, holder string) replicaset.Move {
+	m := p.runner.Move(entries, database, holder)
 	switch p.w.without {
 	case withoutHolds:
 		m.Holds = false

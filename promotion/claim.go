@@ -24,11 +24,11 @@ type findings struct {
 // memberNames are the names under which the members connect as replicas.
 type memberNames struct{ primary, replica string }
 
-// claimOptions change a claim.
-type claimOptions struct {
+// options change a procedure.
+type options struct {
 	endHolder bool // the session that has the lock is ended
-	// permitted is called with the lock, and may be nil. A run stores its record on all nodes before it checks the
-	// members for the last time. So either this finds the record, or the run finds that it has lost the lock.
+	// permitted is called with the lock, and may be nil. A run takes the hold before its fence, and stores its record on all
+	// nodes before it checks the members for the last time. So either this finds them, or the run finds that it has lost the lock.
 	permitted func(context.Context) error
 	// committed is called when the register names the member, before the member is changed; may be nil.
 	committed func()
@@ -49,46 +49,53 @@ var claimSteps = []step{
 
 // claim makes the member at a site a primary that runs alone. It can be repeated after any failure.
 // The error may wrap database.ErrLocked or register.ErrRefused.
-func (p *pair) claim(ctx context.Context, site policy.SiteID, o claimOptions) error {
-	return p.change(ctx, site, claimSteps, o)
+func (p *pair) claim(ctx context.Context, site policy.SiteID, o options) error {
+	_, err := p.change(ctx, site, claimSteps, o)
+	return err
 }
 
 // fenceSteps end the commits that wait, before their clients cancel them and get a success.
 var fenceSteps = []step{
 	{"lock the primary", (*task).lockPrimary, quick},
+	{"check the record", (*task).checkRecord, quick},
+	{"read the role", (*task).readRole, quick},
 	{"fence the primary", func(t *task, ctx context.Context) error {
 		_, err := t.primary.Fence(ctx)
 		return err
 	}, slow},
 }
 
-// fence blocks the writes to the member at a site.
-func (p *pair) fence(ctx context.Context, site policy.SiteID) error {
-	return p.change(ctx, site, fenceSteps, claimOptions{})
+// fence blocks the writes to the member at a site. It reports whether that was an open primary before.
+func (p *pair) fence(ctx context.Context, site policy.SiteID, o options) (wasOpen bool, err error) {
+	found, err := p.change(ctx, site, fenceSteps, o)
+	return !found.closed, err
 }
 
-// reopenSteps need no majority: a primary that waits acknowledges nothing that the other member lacks.
+// reopenSteps need no claim: a primary that waits acknowledges nothing that the other member lacks.
 var reopenSteps = []step{
 	{"lock the primary", (*task).lockPrimary, quick},
+	{"check the record", (*task).checkRecord, quick},
 	{"check that the primary waits", (*task).checkWaits, quick},
 	{"open the primary", (*task).open, quick},
 }
 
 // reopen ends the fence of a primary that waits for its replica.
-func (p *pair) reopen(ctx context.Context, site policy.SiteID) error {
-	return p.change(ctx, site, reopenSteps, claimOptions{})
+func (p *pair) reopen(ctx context.Context, site policy.SiteID, o options) error {
+	_, err := p.change(ctx, site, reopenSteps, o)
+	return err
 }
 
 // change executes steps that need only the member at a site.
-func (p *pair) change(ctx context.Context, site policy.SiteID, steps []step, o claimOptions) error {
+func (p *pair) change(ctx context.Context, site policy.SiteID, steps []step, o options) (findings, error) {
 	member, err := p.connect(ctx, site)
 	if err != nil {
-		return err
+		return findings{}, err
 	}
 	defer member.Close()
 	t := p.newTask(site, member, nil)
 	t.options = o
-	return t.run(ctx, steps)
+	err = t.run(ctx, steps)
+	return t.findings, err
 }
 
 func (t *task) lockPrimary(ctx context.Context) error {
@@ -128,7 +135,8 @@ func (t *task) readStart(ctx context.Context) error {
 }
 
 func (t *task) commitClaim(ctx context.Context) error {
-	err := t.commit(ctx, register.Change{Kind: register.Claim, Started: t.started})
+	pending := t.promotes && t.db.Engine.PromotesLate
+	err := t.commit(ctx, register.Change{Kind: register.Claim, Started: t.started, Pending: pending})
 	if err == nil && t.options.committed != nil {
 		t.options.committed()
 	}
@@ -164,7 +172,8 @@ func (t *task) open(ctx context.Context) error {
 
 func (t *task) checkWaits(ctx context.Context) error {
 	c, err := t.inspectPrimary(ctx)
-	if t.closed = c.ReadOnly; err == nil && c.Required == 0 {
+	t.closed = c.ReadOnly
+	if err == nil && c.Required == 0 {
 		return errors.New("it would acknowledge commits alone")
 	}
 	return err

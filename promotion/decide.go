@@ -8,7 +8,6 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
-	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -19,54 +18,6 @@ const (
 	// fenceDelay is the time that a claim of the primary may take, with an election and a second owner.
 	fenceDelay = 3 * time.Second
 )
-
-// view has everything on which a voter bases a decision about one database.
-type view struct {
-	failover *database.Failover
-	self     Voter
-	voters   []Voter
-	register register.Register
-	facts
-
-	own       sighting
-	sightings map[policy.NodeID]sighting // those that are fresh, also own
-	members   map[policy.SiteID]memberView
-	awake     time.Duration // for which this node has run without a pause
-	inSync    time.Duration // since any voter has seen the pair in sync
-	inSyncAt  time.Time
-
-	released   policy.SiteID   // the primary when this node last saw a free register; "" if it never did
-	cutOff     []policy.SiteID // members outside the pair that can't catch up
-	rebuilding []policy.SiteID // members whose rebuild has begun or is unavoidable, and has not ended
-}
-
-// facts come from the entries of the cluster.
-type facts struct {
-	held       bool               // by a run of a plan
-	yields     bool               // that run gives way if the primary is down
-	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
-	replaced   []policy.SiteID    // whose members do not follow it yet
-	promoted   time.Time          // start of that promotion; zero if there was none
-	sameData   bool               // that promotion has chosen a replica of the pair, and no server that an operator has named
-	reverted    *replicaset.Revert // nil unless the position of the primary went back
-	copies     []policy.SiteID    // members that need a full copy
-	drained    []policy.SiteID
-	promotions int // automatic ones in the last hour
-}
-
-// memberView is a member of the pair, as this node has seen it last.
-type memberView struct {
-	check
-	history
-	behind, stranger bool          // see watched
-	err              error         // of the last check
-	current          bool          // the check is recent, and newer than the register
-	confirmed        bool          // it is a waiting primary, and its replica owes nothing or makes progress
-	compared         bool          // it is a primary, and was compared with a recent position of its replica
-	unconfirmed      time.Duration // for which it is a waiting primary that is not in sync
-}
-
-func (m memberView) is(role database.Role) bool { return m.current && m.Role == role }
 
 // verb is the kind of an action.
 type verb string
@@ -91,9 +42,14 @@ type action struct {
 type decision struct {
 	primary   policy.SiteID // "" if it is unknown
 	cause     Cause         // for which the replica must replace the primary; "" if there is none
+	rescues   bool          // a primary that is down must be replaced, or its replacement be finished
 	actions   []action      // that are necessary, the most urgent first
 	obstacles []Obstacle    // without Since
 	stuck     bool          // there is a cause, but an obstacle forbids the claim
+}
+
+func (d *decision) add(what verb, site policy.SiteID) {
+	d.actions = append(d.actions, action{what, site})
 }
 
 // decide returns the actions that a pair needs now. A wrong decision can cost time, but no row: the
@@ -103,163 +59,146 @@ func decide(v view) decision {
 		return decision{primary: v.recorded, obstacles: []Obstacle{{Reason: OtherMetro, Site: v.recorded}}}
 	}
 	d := decision{primary: v.primary()}
-	if d.primary != "" && v.yields && v.failure(d.primary) != ReplicaAhead && v.down(d.primary) != "" {
-		v.held = false // the run can't continue without its primary
+	if d.primary == "" {
+		d.obstacles = v.obstacles("")
+		return d
+	}
+	d.cause = v.failure(d.primary)
+	d.rescues = d.cause == NoReply || d.cause == NoFlush || v.replaces(d.primary)
+	if d.rescues && v.yields { // the run can't continue without its primary
+		v.held = false
 	}
 	d.obstacles = v.obstacles(d.primary)
-	if d.primary == "" {
-		return d
-	}
-	replica := v.failover.Other(d.primary)
-	d.cause = v.failure(d.primary)
-	d.stuck = d.cause != "" && len(d.obstacles) > 0 && !v.claimed(replica)
+	d.stuck = d.cause != "" && v.forbidsClaim(d)
 	d.obstacles = append(d.obstacles, v.risks(d.primary)...)
-	if v.held || v.own.Observe {
-		return d
-	}
-	add := func(needed bool, what verb, site policy.SiteID) {
-		if needed {
-			d.actions = append(d.actions, action{what, site})
-		}
-	}
-	p := v.members[d.primary]
-	add(p.is(database.Primary) && v.mustFence(d.primary), toFence, d.primary)
-	add(v.members[replica].is(database.Replica) && v.members[replica].Writable, toFence, replica)
-	for _, site := range v.unrecorded(d.primary) {
-		add(true, toRecord, site)
-	}
+
 	switch {
-	case d.cause != "":
-		add(v.members[replica].current && !d.stuck && v.mayReplace(d.primary), toClaim, replica)
-	case p.is(database.Replica):
-		add(v.claimed(d.primary) && !v.lacks(d.primary), toClaim, d.primary) // an owner has not finished its promotion
-	case p.is(database.Primary):
-		reported := !v.unreported(d.primary)
-		add(v.mustRunAlone(d.primary) && v.mayRunAlone(d.primary), toClaim, d.primary)
-		add(p.fenced() && p.confirmed, toOpen, d.primary)
-		add(!reported && !p.fenced(), toReport, d.primary)
-		add(reported && v.mustRelease(d.primary), toRelease, d.primary)
-		for _, site := range v.detached(d.primary) {
-			add(reported && (!p.fenced() || v.failover.NeverAlone && site == replica), toRejoin, site)
+	case v.own.Observe:
+	case v.held && v.yields: // a snapshot ends the fence of the run, whose owner may be gone
+		v.fenceReverted(&d)
+	case !v.held:
+		v.fenceReverted(&d)
+		v.fenceOthers(&d)
+		for _, site := range v.unrecorded(d.primary) {
+			d.add(toRecord, site)
 		}
+		v.changeRoles(&d)
 	}
 	return d
 }
 
-func (v view) claimed(site policy.SiteID) bool {
-	return v.register.State == register.Claimed && v.register.Site == site
-}
-
-// majority reports whether more than half of all voters have a fresh sighting of a member that matches.
-func (v view) majority(site policy.SiteID, matches func(memberSighting) bool) bool {
-	n := 0
-	for _, s := range v.sightings {
-		if matches(s.Members[site]) {
-			n++
-		}
+// forbidsClaim reports whether the replica must not replace a primary that has failed.
+func (v view) forbidsClaim(d decision) bool {
+	if v.claimed(v.failover.Other(d.primary)) { // the obstacles were checked before that claim
+		return v.bothAcknowledged(d.primary)
 	}
-	return 2*n > len(v.voters)
+	return len(d.obstacles) > 0
 }
 
-// anyVoter reports whether a voter has a fresh sighting that matches.
-func (v view) anyVoter(matches func(sighting) bool) bool {
-	for _, s := range v.sightings {
-		if matches(s) {
-			return true
-		}
-	}
-	return false
-}
-
-// down returns the reason why a majority considers a member down, or "".
-func (v view) down(site policy.SiteID) Cause {
-	after := v.failover.After
-	switch {
-	case v.awake < after: // the sightings may have waited in a queue
-	case v.majority(site, func(m memberSighting) bool { return m.Silent >= after }):
-		return NoReply
-	case v.majority(site, func(m memberSighting) bool { return m.Silent >= after || m.Unflushed >= max(flushLimit, after) }):
-		return NoFlush
-	}
-	return ""
-}
-
-// failure returns the reason why the replica must replace the primary, or "".
-func (v view) failure(primary policy.SiteID) Cause {
-	if v.revert(primary) != nil {
-		return ReplicaAhead
-	}
-	return v.down(primary)
-}
-
-// ranAlone reports whether a member may have acknowledged commits alone, although the register is free.
-func (v view) ranAlone(site policy.SiteID) bool {
-	m := v.members[site]
-	seen := v.anyVoter(func(s sighting) bool { return s.Members[site].Alone && s.Register.Token == v.register.Token })
-	// A member that an operator has just rebuilt is a fenced primary, but no promotion gives it another identity.
-	other := v.members[v.failover.Other(site)]
-	rebuilt := m.fenced() && site != v.register.Site && other.pair.Waits && m.pair.Identity != other.pair.Identity
-	givenUp := site != v.register.Site && slices.Contains(v.copies, site)
-	return v.register.State == register.Free && !givenUp && (seen || m.is(database.Primary) && !m.pair.Waits && !rebuilt)
-}
-
-// ahead reports whether any voter has found transactions on a member that its primary lacks.
-func (v view) ahead(site policy.SiteID) bool {
-	return v.anyVoter(func(s sighting) bool { return s.Members[site].Ahead })
-}
-
-// answers reports whether any voter has just read the role of a member.
-func (v view) answers(site policy.SiteID) bool {
-	return v.anyVoter(func(s sighting) bool { return s.Members[site].Known })
-}
-
-// primary returns the member of the pair that is the primary or must become it, or "".
-func (v view) primary() policy.SiteID {
-	if v.revert(v.register.Site) != nil { // it may even be a replica again
-		return v.register.Site
-	}
-	var primaries []policy.SiteID
+// fenceReverted fences each primary whose position went back, whichever member is claimed. Each commit would add to the loss.
+func (v view) fenceReverted(d *decision) {
 	for _, site := range v.failover.Pair {
-		m, other := v.members[site], v.members[v.failover.Other(site)]
-		if m.Role != database.Primary {
-			continue
-		}
-		primaries = append(primaries, site)
-		// A working pair outranks the register: a claim can be committed late, or its run be rolled back.
-		if other.current && other.follows(m.check) && v.down(site) == "" {
-			return site
+		m := v.members[site]
+		open := m.is(database.Primary) && !m.fenced()
+		// An operator may have chosen its data, and this voter lack the record of that failover.
+		chosenElsewhere := m.wasFenced && !v.own.Leader
+		if open && v.revert(site) != nil && !chosenElsewhere {
+			d.add(toFence, site)
 		}
 	}
-	switch {
-	case v.failover.Other(v.register.Site) != "":
-		return v.register.Site
-	case v.recorded == "" && len(primaries) == 1:
-		return primaries[0]
+}
+
+// fenceOthers fences a primary whose commits wait in vain, and a replica that accepts writes.
+func (v view) fenceOthers(d *decision) {
+	// Its claim has failed, or does not end the waiting. A client that cancels such a commit gets a success.
+	// The sessions also take all connections, and block the copy of a MariaDB server, so the replica could never return.
+	p := v.members[d.primary]
+	open := p.is(database.Primary) && !p.fenced()
+	if open && v.stalled(d.primary) && !slices.Contains(d.actions, action{toFence, d.primary}) {
+		d.add(toFence, d.primary)
 	}
-	return v.recorded
+	replica := v.failover.Other(d.primary)
+	if r := v.members[replica]; r.is(database.Replica) && r.Writable {
+		d.add(toFence, replica)
+	}
+}
+
+// changeRoles replaces a primary that has failed, finishes a promotion, or looks after a primary that works.
+func (v view) changeRoles(d *decision) {
+	replica := v.failover.Other(d.primary)
+	switch p := v.members[d.primary]; {
+	case d.cause != "":
+		if v.members[replica].current && !d.stuck && v.mayReplace(d.primary) {
+			d.add(toClaim, replica)
+		}
+	case p.is(database.Replica): // an owner has not finished its promotion
+		if v.claimed(d.primary) && !v.lacks(d.primary) {
+			d.add(toClaim, d.primary)
+		}
+	case p.is(database.Primary):
+		v.keepWritable(d)
+		v.restorePair(d)
+	}
+}
+
+// keepWritable lets a primary run alone, or opens it.
+func (v view) keepWritable(d *decision) {
+	if v.mustRunAlone(d.primary) && v.mayRunAlone(d.primary) {
+		d.add(toClaim, d.primary)
+	}
+	if p := v.members[d.primary]; p.fenced() && p.confirmed {
+		d.add(toOpen, d.primary)
+	}
+}
+
+// restorePair reports a promotion. After that, it makes all other members replicas, and frees the register.
+func (v view) restorePair(d *decision) {
+	fenced := v.members[d.primary].fenced()
+	if v.unreported(d.primary) { // all nodes must know the primary before the data of another member is replaced
+		if !fenced {
+			d.add(toReport, d.primary)
+		}
+		return
+	}
+	if v.mustRelease(d.primary) {
+		d.add(toRelease, d.primary)
+	}
+	for _, site := range v.detached(d.primary) {
+		// Without the permission to run alone, a fenced primary opens only with its replica.
+		opensPrimary := v.failover.NeverAlone && site == v.failover.Other(d.primary)
+		if !fenced || opensPrimary {
+			d.add(toRejoin, site)
+		}
+	}
 }
 
 // mustRunAlone reports whether a primary needs a claim.
 func (v view) mustRunAlone(primary policy.SiteID) bool {
 	p := v.members[primary]
+	replicaLate := p.unconfirmed >= v.failover.After
 	if !v.claimed(primary) {
-		differs := slices.Contains(v.copies, v.failover.Other(primary)) // a release can overtake that record
-		return p.unconfirmed >= v.failover.After || !p.pair.Waits || v.replicaDrained(primary) || differs
+		replicaDiverged := slices.Contains(v.diverged, v.failover.Other(primary)) // a release can overtake that record
+		switch {
+		case !p.pair.Waits: // it runs alone already, and the register must say so
+			return true
+		case replicaDiverged, v.replicaDrained(primary):
+			return true
+		}
+		return replicaLate
 	}
-	if !p.pair.Waits {
+
+	// The register names it, but the claim may be unfinished, or a release may have begun and failed.
+	switch {
+	case !p.pair.Waits:
 		return p.fenced()
-	}
-	if v.failover.NeverAlone { // the claim only completes a promotion; mustFence applies afterwards
+	case v.failover.NeverAlone: // the claim only completes a promotion; fenceOthers applies afterwards
 		return p.fenced() && v.unreported(primary)
+	case p.fenced(), replicaLate, v.replicaDrained(primary):
+		return true
 	}
 	linked, _, _ := p.confirmations()
 	releasing := v.anyVoter(func(s sighting) bool { return s.Action.Verb == toRelease })
-	return p.fenced() || p.unconfirmed >= v.failover.After || !linked && !releasing || v.replicaDrained(primary)
-}
-
-// replicaDrained reports whether the primary must not wait, because an operator may stop the replica.
-func (v view) replicaDrained(primary policy.SiteID) bool {
-	return !v.failover.NeverAlone && slices.Contains(v.drained, v.failover.Other(primary))
+	return !linked && !releasing // a release reconnects the replica
 }
 
 // mayRunAlone reports whether a primary can be claimed. That ends the chance of a promotion, and the other
@@ -268,81 +207,70 @@ func (v view) mayRunAlone(primary policy.SiteID) bool {
 	if v.register.State != register.Free {
 		return v.claimed(primary)
 	}
-	replica := v.failover.Other(primary)
-	failing := v.majority(primary, func(m memberSighting) bool { return m.Silent >= v.failover.After/2 })
+	p, replica := v.members[primary], v.failover.Other(primary)
+
+	// An operator may have promoted the replica without a majority.
+	if v.inSync > syncExpiry && !v.unmoved(primary) {
+		return false
+	}
+	// The primary is about to be down, and the replica to be needed.
+	if v.majority(primary, func(m memberSighting) bool { return m.Silent >= v.failover.After/2 }) {
+		return false
+	}
 	// A primary that has just returned can have an old copy of its data. One that has waited was compared meanwhile.
-	p := v.members[primary]
-	unchecked := !p.compared && p.unconfirmed < v.failover.After && v.answers(replica)
-	return (v.inSync <= syncExpiry || v.unmoved(primary)) && !failing && !unchecked && !v.ahead(replica) && !v.ranAlone(replica)
-}
-
-// unmoved reports whether no operator can have promoted the replica of a free register. Each such failover is
-// recorded by at least one voter before it takes effect, so all voters must answer.
-func (v view) unmoved(primary policy.SiteID) bool {
-	return v.register.Site == primary && !slices.ContainsFunc(v.voters, func(n Voter) bool {
-		s := v.sightings[n.Name]
-		return !s.Unmoved || s.Register.Token != v.register.Token
-	})
-}
-
-// mustFence reports whether the commits of a primary have waited for so long that its claim has failed,
-// or does not end the waiting. A client that cancels such a commit gets a success. Their sessions also take
-// all connections, and block the copy of a MariaDB server, so that the replica could never return.
-// A primary whose position went back is fenced too: each commit would add to the loss.
-func (v view) mustFence(primary policy.SiteID) bool {
-	p := v.members[primary]
-	chosenElsewhere := p.wasFenced && !v.own.Leader // this voter may lack the record of an operator's failover
-	return (v.stalled(primary) || v.revert(primary) != nil && !chosenElsewhere) && !p.fenced()
-}
-
-// stalled reports whether the commits of a primary have waited for longer than a claim takes.
-func (v view) stalled(primary policy.SiteID) bool {
-	p := v.members[primary]
-	return p.unconfirmed >= v.failover.After+fenceDelay && !p.confirmed
+	unchecked := !p.compared && p.unconfirmed < v.failover.After
+	if unchecked && v.answers(replica) {
+		return false
+	}
+	// The replica may have acknowledged commits that the primary lacks.
+	return !v.ahead(replica) && !v.ranAlone(replica)
 }
 
 // mustRelease reports whether the pair is connected, and the register does not describe it.
 func (v view) mustRelease(primary policy.SiteID) bool {
 	replica := v.failover.Other(primary)
-	p, r := v.members[primary], v.members[replica]
-	differs := slices.Contains(v.rebuilding, replica) || v.errant(replica) != ""
-	if !r.current || !r.follows(p.check) || differs || v.replicaDrained(primary) && v.mayRunAlone(primary) {
-		return false
-	}
-	ranAlone := !p.pair.Waits || v.own.Members[primary].Alone || v.own.Members[replica].Alone
-	return v.register.State != register.Free || v.register.Site != primary || ranAlone || v.restarted(replica)
-}
-
-// restarted reports whether a replica has started again since the release.
-func (v view) restarted(replica policy.SiteID) bool {
-	r := v.members[replica]
-	return v.register.Started != "" && r.is(database.Replica) && r.pair.Started != v.register.Started
-}
-
-// unreported reports whether a claim has promoted a member, and the cluster has no record of that.
-func (v view) unreported(site policy.SiteID) bool {
 	switch {
-	case !v.claimed(site) || v.recorded == site:
+	case !v.followed(primary):
 		return false
-	case v.released != "":
-		return v.released != site
+	case slices.Contains(v.rebuilding, replica), v.errant(replica) != "": // equal positions would prove nothing
+		return false
+	case v.replicaDrained(primary) && v.mayRunAlone(primary): // the next claim would follow at once
+		return false
+	case v.register.State != register.Free, v.register.Site != primary:
+		return true
+	case v.restarted(replica): // the register would refuse its claim
+		return true
 	}
-	return v.recorded != "" || v.members[v.failover.Other(site)].is(database.Primary)
+	seenAlone := v.own.Members[primary].Alone || v.own.Members[replica].Alone
+	return seenAlone || !v.members[primary].pair.Waits
 }
 
 // detached returns the members that must be made replicas of the primary.
 func (v view) detached(primary policy.SiteID) []policy.SiteID {
-	replica := v.failover.Other(primary)
-	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding, v.cutOff), func(s policy.SiteID) bool { return s == primary || s == replica })
-	// From a free register, the replica may be needed next, with the transactions that it has not applied.
-	if r := v.members[replica]; v.claimed(primary) || v.register.State == register.Unknown {
-		inMaintenance := r.Role == database.Replica && slices.Contains(v.drained, replica)
-		if r.current && !r.follows(v.members[primary].check) && !inMaintenance && v.errant(replica) == "" || slices.Contains(v.rebuilding, replica) {
-			list = append(list, replica)
-		}
+	paired := func(site policy.SiteID) bool { return v.failover.Other(site) != "" }
+	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding, v.cutOff), paired)
+	if v.replicaDetached(primary) {
+		list = append(list, v.failover.Other(primary))
 	}
 	slices.Sort(list)
 	return slices.Compact(list)
+}
+
+// replicaDetached reports whether the other member of the pair must be made a replica, which can replace its data.
+func (v view) replicaDetached(primary policy.SiteID) bool {
+	replica := v.failover.Other(primary)
+	r := v.members[replica]
+	switch {
+	case !v.claimed(primary) && v.register.State != register.Unknown:
+		return false // it may be needed next, with the transactions that it has not applied
+	case slices.Contains(v.rebuilding, replica):
+		return true // even if the rebuild has left it stopped
+	case r.Role == database.Replica && slices.Contains(v.drained, replica):
+		return false // an operator may have stopped its replication
+	case v.errant(replica) != "":
+		return false // it has acknowledged commits that no other member has
+	}
+	return r.current && !v.followed(primary)
 }
 
 // obstacles returns the reasons why the replica could not be promoted now.
@@ -355,9 +283,11 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	}
 	replica, free := v.failover.Other(primary), v.register.State == register.Free
 	p, r := v.members[primary], v.members[replica]
+	incomplete := v.restarted(replica) || v.lacks(replica) || slices.Contains(v.diverged, replica)
 	add(v.own.Observe, Observing, "", "")
-	add(v.held, HeldByRun, "", "")
-	if v.diverged(primary) {
+	add(v.held && v.unknownRun == "", HeldByRun, "", "")
+	add(v.held && v.unknownRun != "", UnknownRun, "", v.unknownRun)
+	if v.bothAcknowledged(primary) {
 		add(true, Diverged, primary, v.revert(primary).String())
 	}
 	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), NoMajority, "", "")
@@ -365,20 +295,25 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
 	add(v.ranAlone(primary), RunsAlone, primary, "")
 	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
-	add(free && (v.restarted(replica) || v.lacks(replica) || slices.Contains(v.copies, replica)), Restarted, replica, "")
+	add(free && incomplete, Restarted, replica, "")
 	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
 	for _, site := range v.failover.Pair {
-		own := v.members[site].pair.Obstacles
-		for _, text := range own {
+		for _, text := range v.wrongSettings(site) {
 			add(true, Setting, site, text)
-		}
-		i := slices.IndexFunc(v.voters, func(n Voter) bool { return v.sightings[n.Name].Members[site].Unfit })
-		if len(own) == 0 && i >= 0 && !v.own.Members[site].Known {
-			add(true, Setting, site, fmt.Sprintf("run pharos databases on node %s, which has read it", v.voters[i].Name))
 		}
 	}
 	add(v.promotions >= v.failover.MaxPerHour, TooOften, "", "")
 	return list
+}
+
+// wrongSettings describes the settings of a member that forbid a failover, or names the voter that has read them.
+func (v view) wrongSettings(site policy.SiteID) []string {
+	own := v.members[site].pair.Obstacles
+	i := slices.IndexFunc(v.voters, func(n Voter) bool { return v.sightings[n.Name].Members[site].Unfit })
+	if len(own) > 0 || v.own.Members[site].Known || i < 0 {
+		return own
+	}
+	return []string{fmt.Sprintf("run pharos databases on node %s, which has read it", v.voters[i].Name)}
 }
 
 func errorText(err error) string {
@@ -388,50 +323,10 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// turn returns the number of voters that go before this one with an action. ok is false if this voter
-// must not start it. A voter at the member's site goes first.
-func (v view) turn(a action, primary policy.SiteID) (before int, ok bool) {
-	able := func(n Voter) bool {
-		s, fresh := v.sightings[n.Name]
-		reaches := func(site policy.SiteID) bool { return s.Members[site].Known }
-		switch {
-		case !fresh || s.Observe:
-			return false
-		case a.Verb == toFence:
-			stalled := a.Site == primary && v.revert(primary) == nil // only a voter at its site can be sure of that
-			return (n.Site == a.Site || !stalled) && reaches(a.Site)
-		case a.Verb == toRecord:
-			return n == v.self // only this voter may have the evidence
-		case a.Verb == toOpen, a.Verb == toReport:
-			return reaches(a.Site)
-		case a.Verb == toRelease:
-			return s.Leader && reaches(a.Site) && reaches(v.failover.Other(a.Site))
-		case a.Verb == toRejoin:
-			return s.Leader && reaches(primary)
-		}
-		return s.Leader && reaches(a.Site)
-	}
-	order := slices.DeleteFunc(slices.Clone(v.voters), func(n Voter) bool { return !able(n) })
-	for _, n := range order {
-		running := v.sightings[n.Name].Action
-		// Only a claim interrupts another owner, and not if that is the same claim.
-		if n != v.self && running != (action{}) && (running == a || a.Verb != toClaim && a.Verb != toFence && a.Verb != toRejoin) {
-			return 0, false
-		}
-	}
-	remote := func(n Voter) int {
-		if n.Site == a.Site {
-			return 0
-		}
-		return 1
-	}
-	slices.SortStableFunc(order, func(x, y Voter) int { return cmp.Compare(remote(x), remote(y)) })
-	before = slices.Index(order, v.self)
-	return before, before >= 0
-}
-
-// urgent reports whether a claim may end the session that has the lock: writes are blocked, or its owner may be unreachable.
+// urgent reports whether a claim may end the session that has the lock.
 func (v view) urgent(d decision) bool {
 	p := v.members[d.primary]
-	return d.cause != "" || p.pair.Waits && !p.confirmed || len(v.sightings) < len(v.voters)
+	blocked := d.cause != "" || p.pair.Waits && !p.confirmed
+	holderMayBeGone := len(v.sightings) < len(v.voters)
+	return blocked || holderMayBeGone
 }

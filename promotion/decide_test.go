@@ -160,6 +160,27 @@ func TestDecide(t *testing.T) {
 			v.edit(cityB, func(m *memberView) { m.ReadOnly, m.Open, m.pair.Waits, m.confirmed = true, false, true, false })
 		}, "rejoin city-a | runs-alone replica-down"},
 		{"claim of a run that was rolled back", func(v *view) { v.register.State, v.register.Site = register.Claimed, cityB }, "release city-a | runs-alone"},
+		{"pending promotion, and the primary has returned", func(v *view) {
+			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
+		}, "claim city-b | runs-alone"},
+		{"pending promotion during a switchover", func(v *view) {
+			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
+			v.held, v.yields = true, true
+		}, "claim city-b | runs-alone"},
+		{"promotion of a switchover", func(v *view) {
+			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
+			v.held, v.yields, v.recorded = true, true, cityB
+		}, "| run runs-alone"},
+		{"primary went back beside the claim of its replica", func(v *view) {
+			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
+			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
+			v.lose(cityB)
+		}, "fence city-a record city-a | runs-alone replica-down"},
+		{"primary went back during a switchover", func(v *view) {
+			v.held, v.yields = true, true
+			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
+		}, "fence city-a | run"},
+		{"hold of an unknown run", func(v *view) { v.held, v.yields, v.unknownRun = true, true, "p-7f3a"; v.stall(time.Minute) }, "| unknown-run"},
 		{"promotion not finished", func(v *view) {
 			v.register.State, v.register.Site = register.Claimed, cityB
 			v.lose(cityA)
@@ -208,6 +229,11 @@ func TestTurn(t *testing.T) {
 		{"its voter has no leader", action{toClaim, cityA}, func(v *view) { v.sightings["a"] = sighting{Members: v.own.Members} }, 0},
 		{"member unreachable", action{toClaim, cityA}, func(v *view) { v.silent(cityA, time.Hour, "b") }, -1},
 		{"fence at another site", action{toFence, cityA}, func(v *view) { delete(v.sightings, "a") }, -1},
+		{"open without a majority", action{toOpen, cityB}, func(v *view) { v.sightings["b"] = sighting{Members: v.own.Members} }, -1},
+		{"open after its own fence", action{toOpen, cityB}, func(v *view) {
+			v.sightings["b"] = sighting{Members: v.own.Members}
+			v.edit(cityB, func(m *memberView) { m.ownFence = true })
+		}, 0},
 		{"same claim runs", action{toClaim, cityB}, runs(action{toClaim, cityB}), -1},
 		{"claim during a release", action{toClaim, cityB}, runs(action{toRelease, cityA}), 0},
 		{"release during a claim", action{toRelease, cityA}, runs(action{toClaim, cityA}), -1},

@@ -28,17 +28,19 @@ type history struct {
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
-	// suspected is set if it has changed its role, and has less than before. Only the register tells whether that is a fault.
+	// suspected is set if it has changed its role, and has less than before. Only the register tells whether it was reverted.
 	suspected *replicaset.Revert
 
-	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
-	errant   string // describes its own transactions as a replica; "" if there are none
-	searched string // identifies the state of its log at the last search for them
+	identity       string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
+	errant         string // describes its errant transactions as a replica; "" if there are none
+	searched       string // identifies the state of its log at the last search for them
+	wroteAsReplica bool   // it has, and no search has found since that the primary has those transactions
 }
 
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
-	h.applied, h.lacks, h.errant, h.searched = nil, false, "", ""
+	h.applied, h.lacks = nil, false
+	h.errant, h.searched, h.wroteAsReplica = "", "", false
 	if !c.fenced() { // a rebuild by hand also ends as a primary with less
 		h.suspectRevert(site, c.Written, before.Applied)
 	}
@@ -49,16 +51,23 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 		h.wentBack(site, h.durable, c.Written)
 	case h.durable != nil && restarted && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
 		h.wentBack(site, h.durable, c.pair.Resumed)
-	case replica.follows(c) && c.Written.Covers(replica.Received):
-		h.reached(replica.Received)
-		fallthrough
 	default:
-		// A crash can take the last transactions of MariaDB, but only those that it has not acknowledged.
-		if before.Role == database.Primary && !before.pair.Waits && !c.pair.Waits && !before.Written.Covers(c.Written) {
-			h.reached(before.Written)
-		}
+		h.advance(c, before, replica)
 	}
 	h.noteEffects(c, replica)
+}
+
+// advance raises the durable position of a primary.
+func (h *history) advance(c, before, replica check) {
+	if replica.follows(c) && c.Written.Covers(replica.Received) {
+		h.reached(replica.Received)
+	}
+	// A crash can take the last transactions of MariaDB, but only those that it has not acknowledged.
+	// A primary that runs alone has acknowledged its former position once it has written further.
+	ranAlone := before.Role == database.Primary && !before.pair.Waits && !c.pair.Waits
+	if ranAlone && !before.Written.Covers(c.Written) {
+		h.reached(before.Written)
+	}
 }
 
 // suspectRevert compares the end of the log of a member with an earlier one, which may be nil.
@@ -86,7 +95,8 @@ func (h *history) noteEffects(c, replica check) {
 	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
 	connects, overwrites := c.pair.Reaches(c.Written, replica.Applied)
 	next := *h.revert
-	next.Acknowledged = next.Acknowledged || connects || *h.confirmed != c.pair.Confirmed || !c.pair.Waits
+	gotConfirmation := connects || *h.confirmed != c.pair.Confirmed
+	next.Acknowledged = next.Acknowledged || gotConfirmation || !c.pair.Waits
 	next.Overwritten = next.Overwritten || overwrites
 	h.revert = &next
 }
@@ -99,8 +109,12 @@ func (h *history) followReplica(site policy.SiteID, c, before check) {
 	if h.revert == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
 		h.wentBack(site, h.durable, c.Received)
 	}
-	if h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied); !h.lacks {
+	h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied)
+	if !h.lacks {
 		h.applied = c.Applied
+	}
+	if before.Role == database.Replica && before.pair.Own != c.pair.Own {
+		h.wroteAsReplica = true
 	}
 }
 
@@ -119,7 +133,8 @@ func (c check) recognize(ctx context.Context, s replicaset.Session) error {
 		return err
 	}
 	now, err := s.InspectRole(ctx)
-	if err == nil && (state.Identity != c.pair.Identity || now.Role != database.Primary || database.WentBack(now.Written, c.Written)) {
+	samePrimary := state.Identity == c.pair.Identity && now.Role == database.Primary
+	if err == nil && (!samePrimary || database.WentBack(now.Written, c.Written)) {
 		return errors.New("it has changed since its last check")
 	}
 	return err
@@ -130,28 +145,19 @@ func (o *owner) followRecord(v *view) {
 	promoted := !v.promoted.Equal(o.promoted)
 	o.promoted = v.promoted
 	for _, site := range o.db.Failover.Pair {
-		lost := v.lostConfirmed(site)
 		o.watcher.update(site, func(m *watched) {
 			if promoted && !v.sameData {
 				m.identity = ""
 			}
-			chosen, demoted := promoted && site == v.recorded, m.Role == database.Replica && site != v.register.Site
+			chosen := promoted && site == v.recorded
+			demoted := m.Role == database.Replica && site != v.register.Site
 			// A rebuild that may reuse the data of the member still needs the evidence.
-			copied := slices.Contains(v.copies, site) || slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
+			copied := slices.Contains(v.diverged, site) || slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
 			switch {
 			case chosen, demoted, copied, v.register.State == register.Unknown:
 				m.forget()
-			case m.revert != nil:
-			case m.suspected != nil && m.Role == database.Primary && (site == v.register.Site || site == v.recorded): // a run has restored it
-				m.suspected = nil
-			case m.suspected != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
-				m.revert = m.suspected
-			case v.reverted != nil && v.reverted.Site == site:
-				m.revert = v.reverted
-			case lost:
-				p, r := v.members[site], v.members[o.db.Failover.Other(site)]
-				m.wentBack(site, r.Received, p.Written)
-				m.noteEffects(p.check, r.check)
+			case m.revert == nil:
+				v.findRevert(site, m)
 			}
 			seen := v.members[site]
 			seen.history = m.history
@@ -160,15 +166,41 @@ func (o *owner) followRecord(v *view) {
 	}
 }
 
-// lostConfirmed reports whether the primary of a free register lacks transactions of its replica. This voter may
-// not have seen its former position. A replica of MariaDB can list old domains, so it must also have stopped to confirm.
-func (v view) lostConfirmed(site policy.SiteID) bool {
-	p := v.members[site]
-	if v.held || v.register.State != register.Free || v.register.Site != site || !p.is(database.Primary) {
-		return false
+// findRevert sets the revert of a member from other evidence than its durable position.
+func (v view) findRevert(site policy.SiteID, m *watched) {
+	expectedPrimary := m.Role == database.Primary && (site == v.register.Site || site == v.recorded)
+	switch {
+	case m.suspected != nil && expectedPrimary: // a run has restored it
+		m.suspected = nil
+	case m.suspected != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
+		m.revert = m.suspected
+	case v.reverted != nil && v.reverted.Site == site: // another voter has found it
+		m.revert = v.reverted
+	default:
+		m.revert = v.lostConfirmed(site)
+		m.noteEffects(v.members[site].check, v.members[v.failover.Other(site)].check)
 	}
-	ahead := v.own.Members[v.failover.Other(site)].Ahead
-	return p.behind && len(p.Standbys) > 0 || ahead && (p.unconfirmed >= v.failover.After || v.ranAlone(site))
+}
+
+// lostConfirmed returns the evidence that the primary of a free register lacks transactions of its replica, or nil.
+// This voter may not have seen its former position.
+func (v view) lostConfirmed(site policy.SiteID) *replicaset.Revert {
+	p, r := v.members[site], v.members[v.failover.Other(site)]
+	released := v.register.State == register.Free && v.register.Site == site
+	if v.held || !released || !p.is(database.Primary) {
+		return nil
+	}
+	if p.behind != nil && len(p.Standbys) > 0 {
+		return p.behind
+	}
+	if v.ranAlone(site) { // no promotion of its replica ends the waiting of a primary
+		return cmp.Or(r.ahead, p.forked)
+	}
+	// A replica of MariaDB can list old domains, so it must also have stopped to confirm.
+	if p.unconfirmed >= v.failover.After {
+		return r.ahead
+	}
+	return nil
 }
 
 // revert returns all that this voter and the record have about a member whose position went back, or nil.
@@ -180,8 +212,8 @@ func (v view) revert(site policy.SiteID) *replicaset.Revert {
 	return new(v.reverted.With(cmp.Or(own, v.reverted)))
 }
 
-// diverged reports whether a primary that went back and its replica may each have acknowledged commits that the other lacks.
-func (v view) diverged(primary policy.SiteID) bool {
+// bothAcknowledged reports whether a reverted primary and its replica may each have acknowledged commits that the other lacks.
+func (v view) bothAcknowledged(primary policy.SiteID) bool {
 	r := v.revert(primary)
 	return r != nil && (r.Acknowledged || v.claimed(primary))
 }
@@ -191,36 +223,60 @@ func (v view) lacks(replica policy.SiteID) bool {
 	return v.anyVoter(func(s sighting) bool { return s.Members[replica].Lacks && s.Register.Token == v.register.Token })
 }
 
-// mayReplace reports whether a primary can acknowledge no more commits, if it went back. All nodes must also
-// learn that its data is not to be trusted.
+// mayReplace reports whether a primary can acknowledge no more commits, if it went back.
 func (v view) mayReplace(primary policy.SiteID) bool {
+	if v.revert(primary) == nil {
+		return true
+	}
+	if v.reverted == nil { // all nodes must first learn that its data is not to be trusted
+		return false
+	}
 	p := v.members[primary]
-	return v.revert(primary) == nil || v.reverted != nil && (p.current && p.fenced() || v.down(primary) != "")
+	return p.current && p.fenced() || v.down(primary) != ""
 }
 
 // intrudes reports whether a new server or a snapshot accepts writes in place of the replica, and no node knows that
-// it needs a fence. No promotion gives a member another identity, or less log.
+// it needs a fence.
 func (v view) intrudes(site, primary policy.SiteID) bool {
-	m, p := v.members[site], v.members[primary]
-	other := m.stranger || m.suspected != nil && m.is(database.Primary) && m.Writable
-	serves := v.register.Site == primary && p.is(database.Primary) && (p.Open || v.claimed(primary)) && !v.unreported(primary) && v.revert(primary) == nil
-	return other && serves && site != primary && site != v.recorded && !slices.Contains(v.replaced, site)
+	if site == primary || site == v.recorded || slices.Contains(v.replaced, site) {
+		return false
+	}
+	// No promotion gives a member another identity, or less log.
+	m := v.members[site]
+	snapshot := m.suspected != nil && m.is(database.Primary) && m.Writable
+	return (m.stranger || snapshot) && v.serves(primary)
+}
+
+// serves reports whether the register, the record and the checks agree on a primary that has all its data.
+func (v view) serves(primary policy.SiteID) bool {
+	p := v.members[primary]
+	if v.register.Site != primary || v.unreported(primary) || v.revert(primary) != nil {
+		return false
+	}
+	return p.is(database.Primary) && (p.Open || v.claimed(primary))
 }
 
 // unrecorded returns the members with a history that the record of the primary lacks.
 func (v view) unrecorded(primary policy.SiteID) (sites []policy.SiteID) {
 	for _, site := range v.failover.Pair {
-		r, stored := v.revert(site), v.reverted != nil && v.reverted.Site == site
-		switch {
-		case v.intrudes(site, primary):
-			sites = append(sites, site)
-		case r == nil:
-		case site == primary && (!stored || *r != *v.reverted),
-			site != primary && !v.unreported(primary) && v.members[primary].is(database.Primary):
+		if v.intrudes(site, primary) || v.revertUnrecorded(site, primary) {
 			sites = append(sites, site)
 		}
 	}
 	return sites
+}
+
+// revertUnrecorded reports whether the record must learn that the position of a member went back.
+func (v view) revertUnrecorded(site, primary policy.SiteID) bool {
+	r := v.revert(site)
+	switch {
+	case r == nil:
+		return false
+	case site == primary:
+		return v.reverted == nil || *r != *v.reverted
+	}
+	// It then needs a full copy, but only of a successor that all nodes know.
+	return v.members[primary].is(database.Primary) && !v.unreported(primary)
 }
 
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a

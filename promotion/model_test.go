@@ -22,7 +22,7 @@ import (
 // for any time, and lose any session. So the result holds for all timeouts, cuts and wrong health checks.
 //
 // It checks that no server acknowledges a commit while it lacks an acknowledged row. That excludes
-// both lost rows and two servers that acknowledge.
+// both lost rows and two servers that acknowledge. See also checkPending.
 type model struct {
 	mariadb    bool
 	neverAlone bool // without_replica: wait
@@ -71,6 +71,7 @@ func newModel(m model) *model {
 		return t.replica.Follow(ctx, t.primary.Address())
 	}})
 	m.db = database.Config{Failover: &database.Failover{Pair: modelSites, After: 2 * time.Second, NeverAlone: m.neverAlone}}
+	m.db.Engine.PromotesLate = !m.mariadb
 	m.claimsLate = claimsFromFree(m.db.Failover, database.QuietTime+1)
 	for x := range uint8(2) {
 		m.claimsLater[x] = map[bool]bool{false: claimsWithAllVoters(m.db.Failover, x, false), true: claimsWithAllVoters(m.db.Failover, x, true)}
@@ -213,10 +214,22 @@ func (m *model) advance(w world, i int) (next world, lost bool) {
 	return t.world, errors.Is(err, errSessionLost)
 }
 
+// checkPending requires that the register shows each promotion that can still take effect. A run relies on that
+// when it moves the database out of the pair. A new group and an operator's failover replace the register.
+func (m *model) checkPending(w world) {
+	for x := range uint8(2) {
+		shown := w.register.pending && w.register.site == x
+		if w.servers[x].promoting && !shown && !m.disks && !m.operator {
+			m.fault = fmt.Sprintf("the register does not show the pending promotion of %s", modelSites[x])
+		}
+	}
+}
+
 func (m *model) successors(w world) {
 	if w.servers[0].lacks && w.servers[1].lacks {
 		m.fault = "no server has all acknowledged rows"
 	}
+	m.checkPending(w)
 	for i, o := range w.owners {
 		if o.procedure == 0 {
 			continue
@@ -306,8 +319,9 @@ func TestModelLosesNoRow(t *testing.T) {
 	models := map[string]model{"operator": {operator: true}, "wait": {rejoins: true, neverAlone: true}}
 	if tier.Long() {
 		models = map[string]model{
-			"all":  {rejoins: true, mishaps: true, disks: true, operator: true},
-			"wait": {rejoins: true, mishaps: true, disks: true, neverAlone: true},
+			"all":     {rejoins: true, mishaps: true, disks: true, operator: true},
+			"wait":    {rejoins: true, mishaps: true, disks: true, neverAlone: true},
+			"pending": {rejoins: true, mishaps: true},
 		}
 	}
 	for name, m := range models {
@@ -376,10 +390,13 @@ func TestModelNeedsEachRule(t *testing.T) {
 		{ruleProven, model{}, nil},
 		{"the position is read last", model{}, func(m *model) { m.release = moveStep(m.release, "read the position", "make the primary wait") }},
 		{"the replica has caught up", model{}, func(m *model) { m.release = withoutStep(m.release, "wait for the replica") }},
-		{"a replica waits until it is promoted", model{}, func(m *model) {
+		{"a replica waits until it is promoted", model{disks: true}, func(m *model) {
 			m.claim, m.release = moveStep(m.claim, "stop waiting", "promote the member"), withoutStep(m.release, "prepare the replica")
 		}},
 		{"only a member that runs alone is copied", model{rejoins: true}, func(m *model) { m.rejoin = withoutStep(m.rejoin, "prove that the primary runs alone") }},
+		{"the claim of a replica is always finished", model{}, changes(func(r *register.Register, c *register.Change) {
+			r.Pending = r.Pending && c.Kind != register.Release
+		})},
 		{ruleRestart, model{mariadb: true}, nil},
 		{"a restarted replica is not claimed", model{mariadb: true}, changes(func(r *register.Register, _ *register.Change) { r.Started = "" })},
 		{"nor if it was claimed before the restart", model{mariadb: true}, changes(func(r *register.Register, _ *register.Change) {

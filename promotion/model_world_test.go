@@ -77,10 +77,11 @@ type modelRegister struct {
 	state   register.State
 	site    uint8
 	started modelStart
+	pending bool
 }
 
 func (r modelRegister) real() register.Register {
-	return register.Register{State: r.state, Site: modelSites[r.site], Token: register.Token{Index: uint64(present)}, Started: r.started.text()}
+	return register.Register{State: r.state, Site: modelSites[r.site], Token: register.Token{Index: uint64(present)}, Started: r.started.text(), Pending: r.pending}
 }
 
 // modelFindings is a short form of findings.
@@ -137,7 +138,7 @@ func (m *model) apply(w *world, c register.Change) error {
 	}
 	r, err := before.Apply(c, register.Token{Index: uint64(present) + 1})
 	if err == nil && r.Token != before.Token {
-		w.setRegister(modelRegister{r.State, modelIndex(r.Site), parseStart(r.Started)})
+		w.setRegister(modelRegister{r.State, modelIndex(r.Site), parseStart(r.Started), r.Pending})
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 		return Failed, replica
 	case v.unreachable(primary):
 		return Unreachable, replica
-	case v.held, v.own.Observe, !v.own.Members[primary].Known:
+	case v.held && v.unknownRun == "", v.own.Observe, !v.own.Members[primary].Known:
 	case p.Role == database.Replica:
 		return NotPromoted, primary
 	case closed && (v.ranAlone(replica) || v.ahead(replica)):

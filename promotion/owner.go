@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,6 +22,8 @@ import (
 const (
 	roundInterval = 100 * time.Millisecond
 	factsInterval = 500 * time.Millisecond
+	// repeatInterval sends a sighting without news in every third round. Two of them can be lost before it is stale.
+	repeatInterval = 5 * roundInterval / 2
 	// turnTime is the time that each voter has to start an action, before the next one does.
 	turnTime = time.Second
 	// listenTime lets the sightings of the others arrive after a start or a pause. Without them, each voter would go first.
@@ -61,6 +62,8 @@ type owner struct {
 	released policy.SiteID // see view
 	promoted time.Time     // see facts
 	report   Report        // of the promotion, if the last claim was one
+	sent     sighting      // the last one
+	sentAt   time.Time
 
 	outageSeen, outageBegan time.Time // outageSeen is zero while the primary serves writes
 }
@@ -120,9 +123,9 @@ func (o *owner) run(ctx context.Context) {
 func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
-	f.yields = err == nil && record.Move.Yields
+	f.yields, f.unknownRun = err == nil && record.Move.Yields, record.Move.Unknown
 	f.sameData = record.Run == "" || record.Move.WithinPair
-	f.reverted, f.copies, f.promoted = record.Reverted, record.Diverged, record.Promoted()
+	f.reverted, f.diverged, f.promoted = record.Reverted, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
 		for _, s := range state.Sites {
@@ -162,13 +165,23 @@ func (o *owner) round(ctx context.Context, now time.Time) {
 	if o.running != nil {
 		v.own.Action = o.running.action
 	}
+	o.sendSighting(v, now)
+	if v.awake >= stale {
+		o.status.Store(o.nextStatus(v, d, now))
+	}
+}
+
+// sendSighting sends the sighting of this voter to the others. While it has no news, that happens only in some rounds.
+func (o *owner) sendSighting(v view, now time.Time) {
+	allFresh := len(v.sightings) == len(v.voters) // otherwise, messages may get lost
+	if allFresh && v.own.repeats(o.sent, v.failover.After) && now.Sub(o.sentAt) < repeatInterval {
+		return
+	}
+	o.sent, o.sentAt = v.own, now
 	for _, n := range o.voters {
 		if n != o.self {
 			o.cluster.Send(n.Name, o.watcher.message(n.Name, v.own))
 		}
-	}
-	if v.awake >= stale {
-		o.status.Store(o.nextStatus(v, d, now))
 	}
 }
 
@@ -179,7 +192,8 @@ func (o *owner) view(now time.Time) view {
 		o.token, o.changed = v.register.Token, now
 		for _, site := range o.db.Failover.Pair {
 			o.watcher.update(site, func(m *watched) {
-				if m.ahead, m.alone = false, false; !v.claimed(site) { // its promotion may not have ended
+				m.ahead, m.alone = nil, false
+				if !v.claimed(site) { // otherwise, its promotion may not have ended
 					m.applied = nil
 				}
 			})
@@ -189,6 +203,11 @@ func (o *owner) view(now time.Time) view {
 	v.own.Unmoved = !v.held && (v.recorded == "" || v.recorded == v.register.Site)
 	if o.running != nil {
 		v.own.Action = o.running.action
+	}
+	for _, site := range o.db.Failover.Pair {
+		if v.held { // the run may rely on the fence
+			o.watcher.update(site, func(m *watched) { m.fencedHere = time.Time{} })
+		}
 	}
 	o.watcher.fill(&v, now, o.changed)
 	v.sightings[o.self.Name] = v.own
@@ -204,7 +223,7 @@ func (o *owner) view(now time.Time) view {
 		}
 	}
 	for _, m := range o.db.Members {
-		if o.pair.rebuilding(m.Site) || slices.Contains(v.copies, m.Site) && !m.RestoreOnly {
+		if o.pair.rebuilding(m.Site) || slices.Contains(v.diverged, m.Site) && !m.RestoreOnly {
 			v.rebuilding = append(v.rebuilding, m.Site)
 		}
 	}
@@ -261,9 +280,6 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 
 var errKept = errors.New("a run still needs the data of the former primary: see pharos plan status")
 
-// errOutdated ends an action whose decision was based on old entries.
-var errOutdated = errors.New("the record of the primary has changed, or a run of a plan has begun")
-
 func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	limited, cancel := context.WithCancel(ctx)
 	at.cancel = cancel
@@ -281,51 +297,42 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	})
 }
 
-// readRecord returns the record of the primary, or errOutdated if it no longer permits an action.
-func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (replicaset.Record, error) {
-	record, err := o.cluster.Members.Read(ctx, o.db.Name)
-	moved := !record.Promoted().Equal(v.promoted) || record.Site != v.recorded && record.Site != d.primary
-	reverted := !reflect.DeepEqual(record.Reverted, v.reverted) && a.Verb != toFence && a.Verb != toRecord
-	overrules := a.Verb == toClaim && d.cause != "" && record.Move.Yields
-	if err != nil || moved || reverted || record.Held(&o.db) && !overrules {
-		return record, errOutdated
-	}
-	return record, nil
-}
-
 // execute runs the procedure of an action.
 func (o *owner) execute(ctx context.Context, a action, v view, d decision, report Report) error {
 	record, err := o.readRecord(ctx, a, v, d)
 	if err != nil {
 		return err
 	}
+	with := options{permitted: func(ctx context.Context) error { return o.permit(ctx, a, v, d) }}
 	switch a.Verb {
 	case toRelease:
-		err := o.pair.release(ctx, a.Site)
+		err := o.pair.release(ctx, a.Site, with)
 		if err == nil {
 			o.watcher.released()
 		}
 		return err
 	case toFence:
-		return o.pair.fence(ctx, a.Site)
+		wasOpen, err := o.pair.fence(ctx, a.Site, with)
+		if wasOpen && err == nil {
+			o.watcher.update(a.Site, func(m *watched) { m.fencedHere = time.Now() })
+		}
+		return err
 	case toOpen:
-		return o.pair.reopen(ctx, a.Site)
+		return o.pair.reopen(ctx, a.Site, with)
 	case toRejoin:
 		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
 			return errKept
 		}
-		return o.pair.rejoin(ctx, d.primary, a.Site, record.Primary, v.members[d.primary].check)
+		member := rejoinTarget{site: a.Site, diverged: slices.Contains(record.Diverged, a.Site), givenUp: v.givenUp(a.Site)}
+		return o.pair.rejoin(ctx, d.primary, member, v.members[d.primary].check)
 	case toRecord:
 		return o.recordHistory(ctx, v, a.Site, d.primary)
 	case toReport:
 		return o.announce(ctx, a.Site, report)
 	}
-	committed := func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
-	permitted := func(ctx context.Context) error {
-		_, err := o.readRecord(ctx, a, v, d)
-		return err
-	}
-	if err := o.pair.claim(ctx, a.Site, claimOptions{endHolder: v.urgent(d), permitted: permitted, committed: committed}); err != nil {
+	with.endHolder = v.urgent(d)
+	with.committed = func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
+	if err := o.pair.claim(ctx, a.Site, with); err != nil {
 		return err
 	}
 	if v.members[a.Site].Role == database.Replica || v.unreported(a.Site) {
@@ -337,6 +344,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 // announce completes the report of a promotion, and passes it to the cluster.
 func (o *owner) announce(ctx context.Context, site policy.SiteID, r Report) error {
 	r.Database, r.From, r.To, r.Owner = o.db.Name, o.db.Failover.Other(site), site, o.self.Name
+	r.CrashUnsafe = o.db.Engine.CrashUnsafe
 	r.Cause, r.Failed, r.Opened = cmp.Or(r.Cause, NoReply), cmp.Or(r.Failed, r.Claimed), time.Now()
 	if stored := o.cluster.Reports(ctx, o.db.Name); len(stored) > 0 {
 		if last := stored[len(stored)-1]; last.To == site && last.openedSince(r.Failed) {

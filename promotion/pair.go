@@ -59,7 +59,7 @@ type task struct {
 	site      policy.SiteID // of the member that is the primary at the end
 	primary   server        // the session at site
 	replica   server        // the session at the other member; nil in a claim
-	options   claimOptions
+	options   options
 	diverged  bool // see rejoin
 	findings
 }

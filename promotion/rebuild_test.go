@@ -42,7 +42,8 @@ func (l *localRegisters) Commit(_ context.Context, c register.Change) (r registe
 var withoutRecords = replicaset.Cluster{
 	Host:    replicaset.RealHost(),
 	Entries: func(context.Context) ([]policy.Entry, error) { return nil, nil },
-	Move:    func([]policy.Entry, string) replicaset.Move { return replicaset.Move{} },
+	Move:    func([]policy.Entry, string, string) replicaset.Move { return replicaset.Move{} },
+	Get:     func(string) register.Register { return register.Register{} },
 }
 
 // twoOwners returns two owners whose rebuild program appends its arguments to a file, and then runs a command.
@@ -89,7 +90,7 @@ func TestAnotherOwnerTakesUpARebuild(t *testing.T) {
 	if !second.rebuilding("city-a") || second.rebuilding("city-b") {
 		t.Fatal("expected a half-done rebuild of city-a only")
 	}
-	if err := second.release(t.Context(), "city-b"); err == nil || !strings.Contains(err.Error(), "has not ended") {
+	if err := second.release(t.Context(), "city-b", options{}); err == nil || !strings.Contains(err.Error(), "has not ended") {
 		t.Errorf("a release got %v, expected that it waits for the rebuild", err)
 	}
 	start := time.Now()

@@ -40,25 +40,30 @@ var outsideSteps = []step{
 	{"check the primary", (*task).checkCurrent, quick},
 }
 
+// rejoinTarget is a member that must become a replica.
+type rejoinTarget struct {
+	site     policy.SiteID
+	diverged bool // it needs a rebuild even if it follows the primary
+	givenUp  bool // see view.givenUp
+}
+
 // rejoin has the past attempts of this node for one member.
 type rejoin struct {
 	*replicaset.Rejoin
-	replaced bool           // the last promotion has given up the transactions that only it has
-	source   check          // the last check of the primary before this attempt
-	diverged bool           // it needs a rebuild even if it follows the primary
-	token    register.Token // of the lease of the rebuild
-	since    time.Time      // when that token was first seen; zero if it is that of this node
+	rejoinTarget
+	source check          // the last check of the primary before this attempt
+	token  register.Token // of the lease of the rebuild
+	since  time.Time      // when that token was first seen; zero if it is that of this node
 }
 
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
 // hours, but blocks no claim. Repeat it while the member does not follow, or is rebuilding. It must not be
 // called concurrently for one member.
-func (p *pair) rejoin(ctx context.Context, primary, member policy.SiteID, record replicaset.Primary, source check) error {
-	j := p.rejoins[member]
-	j.source = source
-	j.diverged, j.replaced = slices.Contains(record.Diverged, member), slices.Contains(record.Replaced, member)
+func (p *pair) rejoin(ctx context.Context, primary policy.SiteID, member rejoinTarget, source check) error {
+	j := p.rejoins[member.site]
+	j.rejoinTarget, j.source = member, source
 	if j.Due() {
-		j.Postpone(p.attemptRejoin(ctx, primary, member))
+		j.Postpone(p.attemptRejoin(ctx, primary, member.site))
 	}
 	return j.Err
 }
@@ -146,7 +151,9 @@ func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicase
 	defer cancel()
 	c, err := member.InspectRole(ctx)
 	var found string
-	if err == nil && t.db.Engine.WritableReplicas && c.Role == database.Replica && !r.replaced && !r.diverged {
+	mayBeErrant := t.db.Engine.WritableReplicas && c.Role == database.Replica
+	replaceable := r.givenUp || r.diverged
+	if err == nil && mayBeErrant && !replaceable {
 		found, err = replicaset.Errant(ctx, member, primary)
 	}
 	if found != "" {
@@ -161,7 +168,8 @@ func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicase
 // inspectMember returns the condition of the member that rejoins, or errFollows.
 func (t *task) inspectMember(ctx context.Context) (database.Condition, error) {
 	c, err := t.replica.InspectRole(ctx)
-	if follows := c.Role == database.Replica && c.Stopped == "" && c.Follows == t.primary.Address(); err == nil && follows && !t.diverged {
+	follows := c.Role == database.Replica && c.Stopped == "" && c.Follows == t.primary.Address()
+	if err == nil && follows && !t.diverged {
 		err = errFollows
 	}
 	return c, err

@@ -17,6 +17,7 @@ var releaseSteps = []step{
 	{"read the token", (*task).readToken, quick},
 	{"lock the primary", (*task).lockPrimary, quick},
 	{"lock the replica", (*task).lockReplica, quick},
+	{"check the record", (*task).checkRecord, quick},
 	{"check the replica", (*task).checkReplica, quick},
 	{"check the primary", (*task).checkPrimary, quick},
 	{"prepare the replica", (*task).prepareReplica, slow},
@@ -38,7 +39,7 @@ const catchUpTime = time.Second
 
 // release makes the primary at a site wait for its replica, opens it, and frees the register. It changes
 // nothing unless the replica is connected and close behind. It holds both locks: cancel it before a claim.
-func (p *pair) release(ctx context.Context, site policy.SiteID) error {
+func (p *pair) release(ctx context.Context, site policy.SiteID, o options) error {
 	other := p.db.Failover.Other(site)
 	if p.rebuilding(other) {
 		return fmt.Errorf("the rebuild of %s has not ended", other)
@@ -54,6 +55,7 @@ func (p *pair) release(ctx context.Context, site policy.SiteID) error {
 	}
 	defer primary.Close()
 	t := p.newTask(site, primary, replica)
+	t.options = o
 	soon, cancel := context.WithTimeout(ctx, catchUpTime)
 	defer cancel()
 	if err := t.run(soon, catchUpSteps); err != nil {

@@ -16,18 +16,6 @@ import (
 // outsideInterval is the time between two checks of a member outside the pair.
 const outsideInterval = 5 * time.Second
 
-// connectBoth opens a session on a member, and one on the primary. The caller must call done, unless it fails.
-func (w *watcher) connectBoth(ctx context.Context, site, primary policy.SiteID) (member, source replicaset.Session, done func(), err error) {
-	if member, err = w.dial(ctx, site); err != nil {
-		return nil, nil, nil, err
-	}
-	if source, err = w.dial(ctx, primary); err != nil {
-		member.Close()
-		return nil, nil, nil, err
-	}
-	return member, source, func() { member.Close(); source.Close() }, nil
-}
-
 // searchErrant looks for transactions of a replica's own whenever it has written one, until ctx ends.
 func (w *watcher) searchErrant(ctx context.Context, site policy.SiteID) {
 	for supervise.Sleep(ctx, checkInterval) {
@@ -41,28 +29,42 @@ func (w *watcher) searchErrant(ctx context.Context, site policy.SiteID) {
 			supervise.Sleep(ctx, checkExpiry)
 			continue
 		}
-		w.update(site, func(now *watched) { now.errant, now.searched = found, m.pair.Own })
+		w.update(site, func(now *watched) {
+			now.errant, now.searched = found, m.pair.Own
+			now.wroteAsReplica = now.wroteAsReplica && (found != "" || now.pair.Own != m.pair.Own)
+		})
 	}
 }
 
 func (w *watcher) errant(ctx context.Context, site, primary policy.SiteID) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, quick)
 	defer cancel()
-	member, source, done, err := w.connectBoth(ctx, site, primary)
+	member, err := w.dial(ctx, site)
 	if err != nil {
 		return "", err
 	}
-	defer done()
+	defer member.Close()
+	source, err := w.dial(ctx, primary)
+	if err != nil {
+		return "", err
+	}
+	defer source.Close()
 	return replicaset.Errant(ctx, member, source)
 }
 
-// errant describes the acknowledged transactions that only the replica at a site has, or returns "". Those of a
-// former primary were never acknowledged, or an operator has given them up.
+// errant describes the acknowledged transactions that only the replica at a site has, or returns "".
 func (v view) errant(site policy.SiteID) string {
-	if slices.Contains(v.replaced, site) || slices.Contains(v.rebuilding, site) {
+	if v.givenUp(site) || slices.Contains(v.rebuilding, site) {
 		return ""
 	}
 	return v.members[site].errant
+}
+
+// givenUp reports whether the last promotion has given up the errant transactions of a member. Those of
+// a former primary were never acknowledged, or an operator has accepted their loss.
+func (v view) givenUp(site policy.SiteID) bool {
+	promotion := !v.promoted.IsZero() // a withdrawn switchover lists members as replaced too
+	return promotion && slices.Contains(v.replaced, site) && !v.members[site].wroteAsReplica
 }
 
 // watchOutside finds out whether a replica outside the pair can catch up, until ctx ends.
@@ -86,18 +88,26 @@ func (w *watcher) checkOutside(ctx context.Context, site policy.SiteID, last dat
 	}
 	ctx, cancel := context.WithTimeout(ctx, outsideInterval)
 	defer cancel()
-	member, source, done, err := w.connectBoth(ctx, site, w.failover.Pair[i])
+	member, err := w.dial(ctx, site)
 	if err != nil {
 		return database.State{}, false
 	}
-	defer done()
+	defer member.Close()
 	c, err := member.InspectRole(ctx)
 	if err != nil || c.Role != database.Replica || c.Stopped == "" {
 		return database.State{}, false
 	}
 	written := w.member(w.failover.Pair[i]).Written
-	if stuck := last.Received != nil && last.Received.Covers(c.Received); stuck && written != nil && written.Covers(c.Received) {
-		cutOff, _ = source.NeedsRebuild(ctx, c.State) // the next check repeats it
+	stuck := last.Received != nil && last.Received.Covers(c.Received)
+	behind := written != nil && written.Covers(c.Received)
+	if !stuck || !behind {
+		return c.State, false
 	}
+	source, err := w.dial(ctx, w.failover.Pair[i])
+	if err != nil {
+		return c.State, false
+	}
+	defer source.Close()
+	cutOff, _ = source.NeedsRebuild(ctx, c.State) // the next check repeats it
 	return c.State, cutOff
 }

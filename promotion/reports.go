@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -20,11 +21,11 @@ func (r Report) Entry() (policy.Entry, error) {
 func (r Report) key() string { return r.Database + "/" + r.ID }
 
 // Reports returns the valid reports of a database among entries, the oldest first.
-func Reports(entries []policy.Entry, database string) []Report {
+func Reports(entries []policy.Entry, name string) []Report {
 	var list []Report
 	for _, e := range entries {
 		var r Report
-		if e.Kind == policy.KindPromotion && e.Value.Decode(&r) == nil && r.Database == database && e.Key == r.key() {
+		if e.Kind == policy.KindPromotion && e.Value.Decode(&r) == nil && r.Database == name && e.Key == r.key() {
 			list = append(list, r)
 		}
 	}
@@ -66,10 +67,11 @@ func (r Report) Why() string {
 // Result returns the sentences about the outage and the loss of data. A claim succeeds only for a
 // member with all acknowledged commits.
 func (r Report) Result() string {
+	loss := database.NoLoss(r.CrashUnsafe) + "."
 	if r.Waits {
-		return "Writes resume only with a replica (without_replica: wait). Data loss: none."
+		return "Writes resume only with a replica (without_replica: wait). " + loss
 	}
-	return fmt.Sprintf("Outage: %s. Data loss: none.", words.Lag(r.Outage()))
+	return fmt.Sprintf("Outage: %s. %s", words.Lag(r.Outage()), loss)
 }
 
 // Title returns a promotion as one line, for events and notifications.

@@ -57,7 +57,7 @@ func (o Overview) reasons() string {
 
 // decisive orders the obstacles of a promotion: an operator must first know whether data is at stake, and
 // whether there is a member to promote.
-var decisive = []Reason{Diverged, Errant, HeldByRun, ReplicaDown, RunsAlone, Restarted, OtherMetro, TooOften, NoMajority}
+var decisive = []Reason{Diverged, Errant, HeldByRun, UnknownRun, ReplicaDown, RunsAlone, Restarted, OtherMetro, TooOften, NoMajority}
 
 // decisiveReason returns the first of the reasons why no member is promoted, without errors.
 func (o Overview) decisiveReason() string {
@@ -117,6 +117,8 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 		return "the server at " + site + " has a wrong setting", "the setting at " + site + " is corrected"
 	case HeldByRun:
 		return "a run is changing the database", "the run has redirected its clients or is rolled back"
+	case UnknownRun:
+		return "an unknown run holds the database", "its record arrives, or an operator's failover has ended its hold"
 	case OtherMetro:
 		return "the primary is at " + site + ", outside the pair", "a plan has moved it back to " + words.Or(o.Pair)
 	case Observing:

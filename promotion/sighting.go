@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/scloudstack/pharos/database/register"
@@ -48,6 +49,17 @@ type memberSighting struct {
 	Unchecked bool          `json:"unchecked,omitempty"` // the voter has no usable DSN file, so it never finds the member silent
 	// Alone is set if any voter has seen it as a primary that does not wait, under the free register of the sighting.
 	Alone bool `json:"alone,omitempty"`
+}
+
+// repeats reports whether a sighting has nothing new for the voters that have got an earlier one. after is failover.after.
+func (s sighting) repeats(earlier sighting, after time.Duration) bool {
+	sameMember := func(now, before memberSighting) bool {
+		replies := max(now.Silent, before.Silent) < after/4 && now.Unflushed == 0
+		now.Silent = before.Silent
+		return replies && now == before
+	}
+	sameVoter := s.Register == earlier.Register && s.Leader == earlier.Leader && s.Unmoved == earlier.Unmoved && s.Action == earlier.Action
+	return sameVoter && maps.EqualFunc(s.Members, earlier.Members, sameMember)
 }
 
 func parseSighting(message []byte) (sighting, error) {

@@ -60,6 +60,7 @@ const (
 	FewVoters       Reason = "few-voters"        // without those at Site, no majority could find the primary down
 	Setting         Reason = "setting"           // of the server at Site
 	HeldByRun       Reason = "run"               // a run of a plan holds the database
+	UnknownRun      Reason = "unknown-run"       // the same, but the voter has no record of the run in Detail
 	OtherMetro      Reason = "other-metro"       // the primary at Site is not in the pair
 	Observing       Reason = "observe"           // mode: observe
 	TooOften        Reason = "max-per-hour"
@@ -68,17 +69,18 @@ const (
 // Report describes an automatic promotion. It is the value of policy.KindPromotion.
 type Report struct {
 	// ID is the token of the register before the claim. Two owners that report one promotion use the same.
-	ID       string        `json:"id"`
-	Database string        `json:"database"`
-	From     policy.SiteID `json:"from"`
-	To       policy.SiteID `json:"to"`
-	Cause    Cause         `json:"cause"`
-	Owner    policy.NodeID `json:"owner"`
-	Failed   time.Time     `json:"failed" doc:"last time at which the former primary was known to work"`
-	Claimed  time.Time     `json:"claimed"`
-	Opened   time.Time     `json:"opened" doc:"the new primary was found to accept writes"`
-	Waits    bool          `json:"waits,omitempty" doc:"its commits still waited for a replica (without_replica: wait)"`
-	Order    time.Time     `json:"order" doc:"sorts the reports: opened, or just after the former report if a clock was wrong"`
+	ID          string        `json:"id"`
+	Database    string        `json:"database"`
+	From        policy.SiteID `json:"from"`
+	To          policy.SiteID `json:"to"`
+	Cause       Cause         `json:"cause"`
+	Owner       policy.NodeID `json:"owner"`
+	Failed      time.Time     `json:"failed" doc:"last time at which the former primary was known to work"`
+	Claimed     time.Time     `json:"claimed"`
+	Opened      time.Time     `json:"opened" doc:"the new primary was found to accept writes"`
+	Waits       bool          `json:"waits,omitempty" doc:"its commits still waited for a replica (without_replica: wait)"`
+	CrashUnsafe string        `json:"crash_unsafe,omitempty" doc:"the kind of tables that can lose rows in a crash; absent if the engine has none"`
+	Order       time.Time     `json:"order" doc:"sorts the reports: opened, or just after the former report if a clock was wrong"`
 }
 
 // Cause is the reason for a promotion.

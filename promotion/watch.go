@@ -1,6 +1,7 @@
 package promotion
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -81,11 +82,20 @@ type watched struct {
 	owed       bool      // its replica owes it a confirmation
 	confirmed  bool      // its replica has confirmed since the check before, or is connected and owes nothing
 
-	behind   bool // it is a primary, and its last check has found it behind its replica
-	compared bool // it is a primary, and its last check was compared with a recent position of its replica
+	fencedHere time.Time // when this voter fenced it; zero if the present fence may be that of another node
+
+	// These describe a primary.
+	compared bool // its last check was compared with a recent position of its replica
+	// unbroken reports that one session has checked it without a gap since the pair was in sync. It has not restarted then,
+	// and its own history shows if it went back.
+	unbroken bool
+	behind   *replicaset.Revert // its last check has found it behind its replica, on the same timeline; nil otherwise
+	// forked is the same for a replica on a later timeline. That is also the case while an operator promotes it.
+	forked *replicaset.Revert
+
 	// These last until the register changes: the evidence can be gone when a decision needs it.
-	ahead bool // as a replica, it had transactions that its primary lacked. Its next confirmation also ends this
-	alone bool // see memberSighting
+	ahead *replicaset.Revert // the last value of behind that its primary had. Its next confirmation also ends this
+	alone bool               // see memberSighting
 
 	goal    check     // of a waiting primary, with the position that its replica must reach next
 	reached time.Time // of the last goal that its replica has reached
@@ -143,8 +153,8 @@ func (w *watcher) run(ctx context.Context) {
 	var all supervise.WaitGroup
 	defer all.Wait()
 	for _, site := range w.failover.Pair {
-		all.Go(ctx, func() { w.repeat(ctx, site, w.ping) })
-		all.Go(ctx, func() { w.repeat(ctx, site, w.inspect) })
+		all.Go(ctx, func() { w.repeat(ctx, site, w.ping, w.pingDue(site)) })
+		all.Go(ctx, func() { w.repeat(ctx, site, w.inspect, func() bool { return true }) })
 		all.Go(ctx, func() { w.redial(ctx, site) })
 		if !w.observe {
 			all.Go(ctx, func() { w.flush(ctx, site) })
@@ -204,17 +214,19 @@ func (w *watcher) dial(ctx context.Context, site policy.SiteID) (replicaset.Sess
 	return w.pair.host.Watch(ctx, &w.pair.db, w.pair.db.Member(site))
 }
 
-// repeat runs a check again and again in one session, which it replaces after an error.
-func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error) {
+// repeat runs a check whenever it is due, in one session, which it replaces after an error.
+func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error, due func() bool) {
 	limit := max(checkExpiry, w.failover.After)
 	for ; ctx.Err() == nil; supervise.Sleep(ctx, checkInterval) {
 		dialing, cancel := context.WithTimeout(ctx, limit)
 		p, err := w.connect(dialing, site)
 		cancel()
 		for err == nil {
-			asking, cancel := context.WithTimeout(ctx, limit)
-			err = w.recordReply(site, do(asking, site, p))
-			cancel()
+			if due() {
+				asking, cancel := context.WithTimeout(ctx, limit)
+				err = w.recordReply(site, do(asking, site, p))
+				cancel()
+			}
 			if err == nil && !supervise.Sleep(ctx, checkInterval) {
 				err = ctx.Err()
 			}
@@ -224,6 +236,24 @@ func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(contex
 		}
 		w.update(site, func(m *watched) { m.err = err })
 	}
+}
+
+// pingDue returns a function that reports whether a ping is needed: the other checks have had no reply, or its session would expire.
+func (w *watcher) pingDue(site policy.SiteID) func() bool {
+	var pinged time.Time
+	return func() bool {
+		due := w.silence(site) > checkInterval+roundInterval || time.Since(pinged) > database.LockExpiry/2
+		if due {
+			pinged = time.Now()
+		}
+		return due
+	}
+}
+
+// silence returns the time since the last reply of a member.
+func (w *watcher) silence(site policy.SiteID) (d time.Duration) {
+	w.update(site, func(m *watched) { d = time.Since(m.replied) })
+	return d
 }
 
 func (*watcher) ping(ctx context.Context, _ policy.SiteID, p replicaset.Session) error {
@@ -236,7 +266,7 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 	defer all.Wait()
 	after := w.failover.After
 	for supervise.Sleep(ctx, after/8) {
-		if silent := time.Since(w.member(site).replied); silent < checkInterval+after/8 || silent > after {
+		if silent := w.silence(site); silent < checkInterval+after/8 || silent > after {
 			continue
 		}
 		all.Go(ctx, func() {
@@ -286,15 +316,16 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 	// The other member's position is older than this one. So a replica is not ahead only because it was asked later.
 	other := w.member(w.failover.Other(site)).check
 	c := check{address: p.Address(), asked: time.Now()}
-	if c.pair, err = p.Pair(ctx); err != nil {
+	c.pair, c.Condition, err = p.Check(ctx)
+	if err != nil && c.pair.Identity == "" {
 		return err
 	}
-	c.Condition, err = p.InspectRole(ctx)
 	c.answered = time.Now()
 	w.update(site, func(m *watched) {
 		// A rebuilt server is fenced, and an operator can change the identity of a primary that keeps its replica.
 		known := err == nil && (c.Role == database.Replica || !c.Writable || other.follows(c))
-		if m.stranger = m.identity != "" && m.identity != c.pair.Identity && !known; m.stranger {
+		m.stranger = m.identity != "" && m.identity != c.pair.Identity && !known
+		if m.stranger {
 			err = errStranger
 		}
 	})
@@ -310,43 +341,94 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	defer w.mu.Unlock()
 	m, replica := w.members[site], w.members[w.failover.Other(site)]
 	before := m.check
-	if c.answered.Sub(before.answered) > checkExpiry {
-		m.waitsSince = time.Time{}
-	}
 	c.pair.Waits = c.pair.Waits && !c.waitsForThird(other)
-	m.check, m.err = c, nil
-	recent := other.Role == database.Replica && c.asked.Sub(other.answered) < checkExpiry
-	m.compared = recent && c.Role == database.Primary
-	behind := m.compared && !c.Written.Covers(other.Received)
-	if m.behind = behind; c.Role == database.Primary {
+	m.follow(c)
+	m.compare(site, other)
+	switch c.Role {
+	case database.Primary:
 		m.followPrimary(site, c, before, other)
-	} else if c.Role == database.Replica {
+	case database.Replica:
 		m.followReplica(site, c, before)
+	}
+	if c.Role != database.Primary {
+		replica.ahead = nil
 	}
 	if c.Role != database.Primary || !c.pair.Waits {
 		m.waitsSince, m.owed, m.confirmed = time.Time{}, false, false
-		replica.ahead = c.Role == database.Primary && (replica.ahead || behind)
+		replica.ahead = cmp.Or(m.behind, replica.ahead)
 		return
 	}
-	linked, mark, owed := c.confirmations()
-	_, markBefore, _ := before.confirmations()
-	progress := linked && mark != markBefore && !m.waitsSince.IsZero()
-	if m.waitsSince.IsZero() {
-		m.waitsSince, m.goal = c.answered, check{}
+	progress := m.followConfirmations(before, other)
+	switch {
+	case progress:
+		replica.ahead = nil
+	case m.confirmed:
+		replica.ahead = m.behind
+	default: // the primary can write on, and so pass the position of the replica
+		replica.ahead = cmp.Or(m.behind, replica.ahead)
 	}
-	// A commit that was canceled no longer waits, but its confirmation is still owed.
-	m.owed = owed || m.owed && !progress && !(recent && other.Received.Covers(c.Written))
-	m.confirmed = progress || linked && !m.owed
-	// The primary can write on, and so pass the position of the replica.
-	replica.ahead = !progress && (replica.ahead && !m.confirmed || behind)
-	// Only a confirmation raises a doubt: a primary whose disk is stuck has a position that no replica can reach.
-	m.doubted = !m.confirmedByReplica(other) && (progress || m.doubted)
 	// An idle primary does not notice that its replica is gone.
-	idle := m.confirmed && recent && other.follows(c) && !replica.ahead
+	connected := m.compared && other.follows(c)
+	idle := m.confirmed && connected && replica.ahead == nil
 	if !m.doubted && m.revert == nil && (progress || idle) {
 		w.recordInSync(c.answered)
 		m.identity, replica.identity = c.pair.Identity, c.pair.Identity
+		m.unbroken = true
 	}
+}
+
+// follow makes a check the last one, and forgets all that a gap before it leaves uncertain.
+func (m *watched) follow(c check) {
+	gap := c.answered.Sub(m.answered) > checkExpiry
+	if gap {
+		m.waitsSince = time.Time{}
+	}
+	sameServer := m.err == nil && c.Role == m.Role && c.pair.Boot == m.pair.Boot
+	if gap || !sameServer {
+		m.unbroken = false
+	}
+	opened := !c.fenced() && c.asked.After(m.fencedHere)
+	if gap || opened {
+		m.fencedHere = time.Time{}
+	}
+	m.check, m.err = c, nil
+}
+
+// compare compares the last check of a primary with an earlier check of its replica.
+func (m *watched) compare(site policy.SiteID, replica check) {
+	recent := m.asked.Sub(replica.answered) < checkExpiry
+	m.compared = recent && m.Role == database.Primary && replica.Role == database.Replica
+	m.behind, m.forked = nil, nil
+	if !m.compared || m.Written.Covers(replica.Received) {
+		return
+	}
+	evidence := &replicaset.Revert{Site: site, From: replica.Received.String(), To: m.Written.String()}
+	switch {
+	case m.unbroken: // it has lost nothing, so the replica was promoted or rebuilt
+	case database.Forked(m.Written, replica.Received):
+		m.forked = evidence
+	default:
+		m.behind = evidence
+	}
+}
+
+// followConfirmations finds out whether the replica of a waiting primary owes a confirmation. It reports
+// whether the primary has got one since the check before.
+func (m *watched) followConfirmations(before, replica check) (progress bool) {
+	linked, mark, owed := m.confirmations()
+	_, markBefore, _ := before.confirmations()
+	progress = linked && mark != markBefore && !m.waitsSince.IsZero()
+	if m.waitsSince.IsZero() {
+		m.waitsSince, m.goal = m.answered, check{}
+	}
+	// A commit that was canceled no longer waits, but its confirmation is still owed.
+	caughtUp := m.compared && replica.Received.Covers(m.Written)
+	stillOwed := m.owed && !progress && !caughtUp
+	m.owed = owed || stillOwed
+	m.confirmed = progress || linked && !m.owed
+	// Only a confirmation raises a doubt: a primary whose disk is stuck has a position that no replica can reach.
+	m.doubted = !m.confirmedByReplica(replica) && (progress || m.doubted)
+	return progress
 }
 
 // recordInSync records that this node has seen the pair in sync. w.mu must be held.
@@ -420,14 +502,18 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 	v.members = map[policy.SiteID]memberView{}
 	v.own.InSync, v.own.Members = elapsed(w.ownInSync, now), map[policy.SiteID]memberSighting{}
 	for site, m := range w.members {
-		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Ahead: m.ahead, Alone: m.alone, Lacks: m.lacks}
+		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Alone: m.alone, Lacks: m.lacks}
+		s.Ahead = m.ahead != nil || m.Role == database.Replica && w.members[w.failover.Other(site)].forked != nil
 		s.Unchecked = badDSN(m.err)
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {
 			s.Unflushed = since(m.unflushed)
 		}
 		v.own.Members[site] = s
-		next := memberView{check: m.check, history: m.history, behind: m.behind, stranger: m.stranger, err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake))}
+		next := memberView{
+			check: m.check, history: m.history, behind: m.behind, forked: m.forked, ahead: m.ahead, stranger: m.stranger, ownFence: !m.fencedHere.IsZero(),
+			err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake)),
+		}
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))

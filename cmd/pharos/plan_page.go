@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
@@ -227,7 +228,7 @@ func newSites(run plan.Run) string {
 
 // plannedLoss states the loss of a planned run as far as it was measured.
 func plannedLoss(run plan.Run) string {
-	text := "Data loss: none"
+	text := database.NoLoss(run.CrashUnsafe)
 	switch {
 	case len(run.Errant) > 0:
 		return "Data loss: " + strings.Join(words.Each(run.Errant, plan.Errant.String), "; ") + "."
@@ -236,7 +237,11 @@ func plannedLoss(run plan.Run) string {
 	case !run.Compared():
 		return "Data loss: not known until step protect has checked the former primary."
 	case len(run.Datasets) > 0: // applications can write files after the last copy
-		text += fmt.Sprintf(", except files of %s that were written after the last copy, or to a store other than its source: see step protect", strings.Join(run.Datasets, ", "))
+		except := ", except"
+		if run.CrashUnsafe != "" {
+			except = ", and except"
+		}
+		text += fmt.Sprintf("%s files of %s that were written after the last copy, or to a store other than its source: see step protect", except, strings.Join(run.Datasets, ", "))
 	}
 	if files := run.RestoredFiles(); len(files) > 0 {
 		text += fmt.Sprintf(". Files of %s that were written after the last recovery point are only at the source", strings.Join(files, ", "))

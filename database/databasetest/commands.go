@@ -73,6 +73,15 @@ func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 	})
 }
 
+func (s *Session) Check(ctx context.Context) (database.PairState, database.Condition, error) {
+	pair, err := s.Pair(ctx)
+	if err != nil {
+		return pair, database.Condition{}, err
+	}
+	c, err := s.InspectRole(ctx)
+	return pair, c, err
+}
+
 func (s *Session) started() string {
 	if s.set.Engine.PromotesLate {
 		return ""

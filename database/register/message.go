@@ -199,7 +199,7 @@ func decodeProposal(b []byte) (*proposal, error) {
 	if p.Change.Kind > CompareAndSet {
 		return nil, fmt.Errorf("found a change of kind %d, expected at most %d: %s", p.Change.Kind, CompareAndSet, upgradeHint)
 	}
-	return &p, checkTexts(p.Change.Database, string(p.Change.Site), p.Change.Started)
+	return &p, checkTexts(p.Change.Database, string(p.Change.Site), p.Change.Started, p.Change.Holder)
 }
 
 const upgradeHint = "if other voters run a later release, upgrade this node"
@@ -245,7 +245,7 @@ func decodeSnapshot(s *pb.Snapshot) (registers map[string]Register, err error) {
 		if r.State > Claimed {
 			return nil, fmt.Errorf("found a register in state %d, expected at most %d", r.State, Claimed)
 		}
-		if err := checkTexts(database, string(r.Site), r.Started); err != nil {
+		if err := checkTexts(database, string(r.Site), r.Started, r.Holder); err != nil {
 			return nil, err
 		}
 	}

@@ -37,6 +37,10 @@ type Register struct {
 	// Started identifies the start of the replica at the release; "" if a restart loses nothing. A claim keeps
 	// it, because the replica can restart before it is promoted.
 	Started string `json:"started,omitempty"`
+	// Pending reports that Site was claimed as a replica whose promotion can't be canceled.
+	Pending bool `json:"pending,omitempty"`
+	// Holder is the ID of a run in the hold of a database, and "" in all other registers.
+	Holder string `json:"holder,omitempty"`
 }
 
 // Kind is the kind of a change.
@@ -61,6 +65,9 @@ type Change struct {
 	Token Token `json:"token,omitzero"`
 	// Started identifies the start of the replica that is claimed or released; "" if a primary is claimed.
 	Started string `json:"started,omitempty"`
+	// Pending belongs to a Claim, and Holder to a CompareAndSet: see Register.
+	Pending bool   `json:"pending,omitempty"`
+	Holder  string `json:"holder,omitempty"`
 }
 
 // ErrRefused is the error of a change that the register does not allow.
@@ -73,18 +80,30 @@ func (r Register) Apply(c Change, next Token) (Register, error) {
 		return r, nil
 	case (c.Kind == Release || c.Kind == CompareAndSet) && c.Token != r.Token:
 		return r, fmt.Errorf("%w: it has changed since it was read", ErrRefused)
+	case c.Kind == Release && r.Pending && c.Site != r.Site:
+		return r, fmt.Errorf("%w: the promotion of %s can still take effect", ErrRefused, r.Site)
 	case c.Kind == Release:
 		return Register{State: Free, Site: c.Site, Token: next, Started: c.Started}, nil
 	case c.Kind == Force, c.Kind == CompareAndSet:
-		return Register{State: Claimed, Site: c.Site, Token: next}, nil
+		return Register{State: Claimed, Site: c.Site, Token: next, Holder: c.Holder}, nil
 	case c.Kind != Claim:
 		return r, fmt.Errorf("%w: found a change of kind %d, expected at most %d", ErrRefused, c.Kind, CompareAndSet)
 	case r.State == Unknown:
 		return r, fmt.Errorf("%w: the pair was not in sync since the voters formed their group", ErrRefused)
 	case r.State == Claimed && r.Site != c.Site:
 		return r, fmt.Errorf("%w: %s runs alone", ErrRefused, r.Site)
-	case r.Started != "" && r.Started != c.Started && (c.Started != "" || r.State == Free && r.Site != c.Site):
+	case r.restarted(c):
 		return r, fmt.Errorf("%w: %s has restarted, and may have deleted transactions that it had confirmed", ErrRefused, c.Site)
 	}
-	return Register{State: Claimed, Site: c.Site, Token: next, Started: r.Started}, nil
+	return Register{State: Claimed, Site: c.Site, Token: next, Started: r.Started, Pending: r.Pending || c.Pending}, nil
+}
+
+// restarted reports whether a claim names the replica of the release, and that has started again since.
+func (r Register) restarted(c Change) bool {
+	if r.Started == "" || r.Started == c.Started {
+		return false
+	}
+	isReplica := c.Started != ""
+	wasReplica := r.State == Free && r.Site != c.Site
+	return isReplica || wasReplica
 }

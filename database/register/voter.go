@@ -211,7 +211,7 @@ func (v *Voter) Get(database string) Register { return v.view.Load().registers.g
 // nothing. After an error other than ErrRefused, the change may still be committed, but only as the
 // next change of its register.
 func (v *Voter) Commit(ctx context.Context, change Change) (Register, error) {
-	if err := checkTexts(change.Database, string(change.Site), change.Started); err != nil {
+	if err := checkTexts(change.Database, string(change.Site), change.Started, change.Holder); err != nil {
 		return Register{}, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	c := &call{change: change, canceled: ctx.Done(), done: make(chan result, 1)}

@@ -81,7 +81,7 @@ func (g *Guard) completeClaim(ctx context.Context, db *database.Config, quorum *
 // stillPrimary returns an error if the record of a primary may be out of date. An open member of the
 // pair that waits for no replica is its own proof. Otherwise, this node must have the newest records.
 func (g *Guard) stillPrimary(ctx context.Context, db *database.Config, site policy.SiteID, settled bool) error {
-	if c := g.Cluster.condition(ctx, db, site); c.Open && (settled || db.Paired(site) && c.Required == 0) {
+	if c := g.Cluster.Condition(ctx, db, site); c.Open && (settled || db.Paired(site) && c.Required == 0) {
 		return nil
 	}
 	return errors.New("the member is not proven to be the primary")

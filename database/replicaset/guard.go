@@ -151,7 +151,7 @@ func (g *Guard) replicates(ctx context.Context, db *database.Config, site, prima
 // another owner has rolled the run back. A fence would then leave no primary, so the record is
 // changed back to the source.
 func (g *Guard) promoted(ctx context.Context, db *database.Config, r Record, source policy.SiteID) bool {
-	role := g.Cluster.condition(ctx, db, r.Site).Role
+	role := g.Cluster.Condition(ctx, db, r.Site).Role
 	if !r.Move.RolledBack {
 		return role != database.Replica
 	}

@@ -168,8 +168,8 @@ func (h Host) inspectOnce(ctx context.Context, db *database.Config, matches func
 	}
 }
 
-// condition returns the state of the member at a site, which has no role if the member can't be read.
-func (h Host) condition(ctx context.Context, db *database.Config, site policy.SiteID) database.Condition {
+// Condition returns the state of the member at a site, which has no role if the member can't be read.
+func (h Host) Condition(ctx context.Context, db *database.Config, site policy.SiteID) database.Condition {
 	members, done := h.inspectOnce(ctx, db, func(s policy.SiteID) bool { return s == site })
 	defer done()
 	if len(members) == 0 || members[0].Err != nil {

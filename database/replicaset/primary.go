@@ -104,7 +104,9 @@ type Move struct {
 	Holds  bool   // automatic claims are forbidden
 	// Yields reports that the runs which hold it give way to a promotion in the pair if the primary is down.
 	Yields bool
-	Keeps  []policy.SiteID // former primaries whose data must not be replaced yet
+	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
+	Unknown string
+	Keeps   []policy.SiteID // former primaries whose data must not be replaced yet
 
 	// These describe the run that has stored the record of the primary.
 	Promoting  bool // its promotion has begun and not ended, so it can take effect at any time
@@ -132,16 +134,18 @@ type Cluster struct {
 	// Store signs and stores an entry of this node. With everywhere it waits for all reachable nodes,
 	// and fails if any of them does not confirm.
 	Store func(ctx context.Context, e policy.Entry, everywhere bool) error
-	// Move returns the effect on a database of the runs among the result of Entries.
-	Move func(entries []policy.Entry, database string) Move
-	// Commit changes or reads the register of a pair through Raft. register.Voter documents it.
+	// Move returns the effect on a database of the runs among the result of Entries. holder is the run in its hold, or "".
+	Move func(entries []policy.Entry, database, holder string) Move
+	// Get returns this node's copy of a register, and Commit changes or reads it through Raft. register.Voter documents both.
+	Get    func(name string) register.Register
 	Commit func(context.Context, register.Change) (register.Register, error)
 }
 
 // Read returns the record of a database.
 func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
+	holder := c.Get(HoldName(name)).Holder
 	entries, err := c.Entries(ctx)
-	r := Record{Move: c.Move(entries, name)}
+	r := Record{Move: c.Move(entries, name, holder)}
 	for _, e := range entries {
 		if e.Kind == policy.KindPrimary && e.Key == name {
 			r.Primary = DecodePrimary(e)

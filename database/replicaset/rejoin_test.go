@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
@@ -22,7 +23,8 @@ func stored(exec func(bounded.Program, context.Context) (string, error)) Cluster
 		Host:    Host{Exec: exec},
 		Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil },
 		Store:   func(_ context.Context, e policy.Entry, _ bool) error { entries = []policy.Entry{e}; return nil },
-		Move:    func([]policy.Entry, string) Move { return Move{} },
+		Move:    func([]policy.Entry, string, string) Move { return Move{} },
+		Get:     func(string) register.Register { return register.Register{} },
 	}
 }
 

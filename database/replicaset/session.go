@@ -23,6 +23,7 @@ type Session interface {
 	Inspect(context.Context) (database.Condition, error)
 	InspectRole(context.Context) (database.Condition, error)
 	Pair(context.Context) (database.PairState, error)
+	Check(context.Context) (database.PairState, database.Condition, error)
 	Flush(context.Context) error
 	Review(context.Context) (database.Review, error)
 

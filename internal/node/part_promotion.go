@@ -150,6 +150,14 @@ func (p *promoter) receive(from policy.NodeID, channel cluster.Channel, message 
 	}
 }
 
+// get returns this node's copy of a register, which is the zero value while its voter does not run.
+func (p *promoter) get(name string) register.Register {
+	if voter, _ := p.running(); voter != nil {
+		return voter.Get(name)
+	}
+	return register.Register{}
+}
+
 // commit changes or reads a register for a run.
 func (p *promoter) commit(ctx context.Context, change register.Change) (register.Register, error) {
 	voter, _ := p.running()

@@ -1,0 +1,257 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
+	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/promotion"
+)
+
+// history is a night in which a run and the voters once gave two writers, lost a row, or never ended.
+type history struct {
+	name    string
+	needs   protection // the rule without which it fails
+	engine  database.Engine
+	request Request
+	after   time.Duration
+	faults  []fault
+}
+
+const ms = time.Millisecond
+
+var (
+	toRemote         = Request{Kind: Switchover, Plan: "p", Reason: "r"}
+	failoverToRemote = Request{Kind: Failover, Plan: "p", Reason: "r"}
+
+	pendingPromotion = []fault{
+		{call: "promote", number: 1, effect: "pending", length: 2684 * ms},
+		{call: "promote", number: 1, effect: "pending", length: 15455 * ms},
+		{call: "tick", number: 26, effect: "restart", site: "city-a", length: 2733 * ms},
+	}
+	cutVoterAndCrashedOwner = []fault{
+		{call: "start", number: 1, effect: "cut", node: "edge-a", length: 30 * time.Second},
+		{call: "reverse", number: 1, effect: "crash", length: 25 * time.Second},
+	}
+)
+
+var histories = []history{
+	{"write after a withdrawal", withoutSearchOfReplaced, database.MariaDB, within(Switchover, "city-b"), 1053 * ms, []fault{
+		{call: "tick", number: 16, effect: "restart", site: "city-b", length: 1563 * ms},
+		{call: "tick", number: 25, effect: "write to the replica"},
+	}},
+	{"reverted beside a claim", withoutFenceOfReverted, database.PostgreSQL, within(Switchover, "city-b"), 3628 * ms, []fault{
+		{call: "claim", number: 1, effect: "restart", site: "city-b", length: 7179 * ms},
+		{call: "tick", number: 25, effect: "revert", site: "city-a", length: 3317 * ms},
+	}},
+	{"takeover from old records", withoutSettledQuorum, database.MariaDB, toRemote, 3463 * ms, []fault{
+		{call: "tick", number: 28, effect: "freeze", length: 13752 * ms},
+		{call: "tick", number: 28, effect: "crash", length: 608 * ms},
+		{call: "follow", number: 1, effect: "isolate", site: "city-a", length: 20679 * ms},
+		{call: "follow", number: 1, effect: "blind", length: 2467 * ms},
+		{call: "store primary", number: 2, effect: "freeze", length: 23061 * ms},
+		{call: "store primary", number: 2, effect: "isolate", site: "remote", length: 16767 * ms},
+	}},
+	{"crash after the fence", withoutHoldRegister, database.MariaDB, within(Switchover, "city-b"), 3852 * ms, []fault{
+		{call: "tick", number: 26, effect: "crash", length: 1838 * ms},
+		{call: "tick", number: 26, effect: "restart", site: "city-b", length: 7280 * ms},
+	}},
+	{"pending promotion", withoutPendingClaims, database.PostgreSQL, toRemote, 2965 * ms, pendingPromotion},
+	{"pending promotion, later request", withoutPendingClaims, database.PostgreSQL, toRemote, 6965 * ms, pendingPromotion},
+	{"pending promotion, failover", withoutPendingClaims, database.PostgreSQL, failoverToRemote, 6965 * ms, pendingPromotion},
+	{"cut voter, switchover", withoutMajorityToOpen, database.MariaDB, toRemote, 0, cutVoterAndCrashedOwner},
+	{"cut voter, failover", withoutMajorityToOpen, database.MariaDB, failoverToRemote, 0, cutVoterAndCrashedOwner},
+}
+
+func (h history) play(t *testing.T, without protection) *world {
+	n := jointNight{request: h.request, after: h.after}
+	n.schedule = schedule{seed: 1, engine: h.engine, pair: true, faults: slices.Clone(h.faults), without: without}
+	return simulate(t, n.schedule, nil, n.play)
+}
+
+// TestHistories repeats each night, because the order of its goroutines differs.
+func TestHistories(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest)
+	for _, h := range histories {
+		for range tier.Size(1, 20) {
+			if w := h.play(t, ""); len(w.violations) > 0 {
+				t.Errorf("%s: %s", h.name, w.report())
+				break
+			}
+		}
+	}
+}
+
+func TestHistoriesNeedTheirRules(t *testing.T) {
+	tier.Soak(t, time.Minute)
+histories:
+	for _, h := range histories {
+		for range 10 {
+			if w := h.play(t, h.needs); len(w.violations) > 0 {
+				t.Logf("%s: %s", h.name, w.violations[0])
+				continue histories
+			}
+		}
+		t.Errorf("%s: found no violation without the rule %q", h.name, h.needs)
+	}
+}
+
+// TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
+func TestHoldDelaysNoFailover(t *testing.T) {
+	const lost = 40 * time.Second
+	i := 0
+	for _, q := range []Request{within(Switchover, "city-b"), toRemote} {
+		for _, effect := range []string{"crash", "freeze"} {
+			for _, call := range []string{"fence", "fenced"} {
+				i++
+				faults := []fault{{call: call, number: 1, effect: effect, length: lost}, {call: call, number: 1, effect: "restart", site: "city-a", length: lost}}
+				pairNight(t, database.Engines()[i%2], faults, func(ctx context.Context, w *world) []string {
+					run, _ := w.console().Start(ctx, q)
+					w.await(ctx, run.ID, func(Run) (down bool) {
+						w.locked(func() { down = !w.sites["city-a"].Up() })
+						return down
+					})
+					time.Sleep(6*time.Second - 2*tick)
+					w.locked(func() {
+						if !w.sites["city-b"].Writable() || w.Waits("city-b") {
+							w.violate("%s at %q: city-b accepts no writes", effect, call)
+						}
+					})
+					return nil
+				})
+			}
+		}
+	}
+}
+
+// TestHoldOfAnUnknownRun stands for an owner that has lost its disk before its record had spread.
+func TestHoldOfAnUnknownRun(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
+			alarms := func() {
+				time.Sleep(7 * time.Second)
+				for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
+					texts = append(texts, fmt.Sprint(a.Severity, ": ", a.Headline(), ": ", a.Command))
+				}
+			}
+			if err := w.console().cluster.Members.Hold(ctx, "orders", "p-lost", func(string) error { return nil }); err != nil {
+				t.Error(err)
+			}
+			alarms()
+			f, _ := w.console().DryRun(ctx, toRemote)
+			texts = append(texts, f.Obstacles...)
+			w.locked(func() { w.sites["city-a"].Fenced = true })
+			alarms()
+			w.execute(ctx, within(Failover, "city-a"))
+			w.judgePair("city-a")
+			if overview := w.operated().overviews()[0]; !overview.Possible() {
+				t.Errorf("found %+v, expected that the failover has ended the hold", overview)
+			}
+			return texts
+		}, "warning: database orders: the primary can't be opened or run alone automatically", "the unknown run p-lost holds orders",
+			"critical: database orders: the primary at city-a accepts no writes", "pharos databases failover orders --to city-a")
+	}
+}
+
+// TestVoterLiftsItsOwnFence stops the replica while the voters have no majority.
+func TestVoterLiftsItsOwnFence(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(_ context.Context, w *world) []string {
+			expectWritable := func(want bool, when string) {
+				w.locked(func() {
+					if w.sites["city-a"].Writable() != want {
+						w.violate("%s, city-a accepts writes: %t", when, !want)
+					}
+				})
+			}
+			w.locked(func() {
+				for _, n := range w.nodes {
+					n.cutUntil = time.Now().Add(time.Hour)
+				}
+			})
+			time.Sleep(voteExpiry)
+			w.stopServer("city-b", 8*time.Second)
+			time.Sleep(7 * time.Second)
+			expectWritable(false, "without its replica")
+			time.Sleep(4 * time.Second)
+			expectWritable(true, "with its replica")
+			w.locked(func() { w.sites["city-a"].Fenced = true })
+			time.Sleep(4 * time.Second)
+			expectWritable(false, "after the fence of another node")
+			return nil
+		})
+	}
+}
+
+func TestFailingHookIsRepeatedWithABackoff(t *testing.T) {
+	unreachable := fault{call: "pause", number: 1, effect: "isolate", site: "city-b", length: time.Minute}
+	w := simulate(t, schedule{engine: database.MariaDB, faults: []fault{unreachable}}, nil, func(ctx context.Context, w *world) {
+		_, _ = w.console().Start(ctx, toRemote) // otherwise, there are no calls
+		time.Sleep(30 * time.Second)
+	})
+	calls := len(slices.DeleteFunc(w.history, func(line string) bool { return !strings.Contains(line, "[pause city-b]") }))
+	if calls < 5 || calls > 12 {
+		t.Errorf("found %d calls in 30 s, expected 5 to 12", calls)
+	}
+}
+
+// withoutRule returns a register as a world without a rule has it.
+func (w *world) withoutRule(name string, r register.Register) register.Register {
+	if name == replicaset.HoldName("orders") && w.without == withoutHoldRegister {
+		r.Holder = ""
+	}
+	r.Pending = r.Pending && w.without != withoutPendingClaims
+	return r
+}
+
+// ruleless is a session in a world without a rule.
+type ruleless struct {
+	replicaset.Session
+	w    *world
+	site policy.SiteID
+}
+
+func (s ruleless) Fence(ctx context.Context) (int, error) {
+	var otherClaimed bool
+	s.w.locked(func() {
+		otherClaimed = s.w.register().State == register.Claimed && s.w.register().Site != s.site && s.w.calls["promote"] == 0
+	})
+	if s.w.without == withoutFenceOfReverted && otherClaimed {
+		return 0, nil
+	}
+	return s.Session.Fence(ctx)
+}
+
+func (s ruleless) Errant(ctx context.Context, history database.Position) (string, error) {
+	var replaced bool
+	s.w.locked(func() { replaced = s.w.calls["store primary"] > 0 })
+	if s.w.without == withoutSearch || s.w.without == withoutSearchOfReplaced && replaced {
+		return "", nil
+	}
+	return s.Session.Errant(ctx, history)
+}
+
+func (s ruleless) Check(ctx context.Context) (database.PairState, database.Condition, error) {
+	state, c, err := s.Session.Check(ctx)
+	return s.withoutIdentity(state), c, err
+}
+
+func (s ruleless) Pair(ctx context.Context) (database.PairState, error) {
+	state, err := s.Session.Pair(ctx)
+	return s.withoutIdentity(state), err
+}
+
+func (s ruleless) withoutIdentity(state database.PairState) database.PairState {
+	if s.w.without == withoutIdentity {
+		state.Identity = ""
+	}
+	return state
+}
