@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,8 +26,10 @@ type client struct {
 	close  func()
 }
 
+// postgresClient returns a client of the server at an address, which may have a port. So does mariaClient.
 func postgresClient(from *host.Host, address string) client {
-	cfg, err := pgconn.ParseConfig("host=" + address + " user=shop dbname=shop sslmode=disable")
+	address, port, _ := strings.Cut(address, ":")
+	cfg, err := pgconn.ParseConfig("host=" + address + " user=shop dbname=shop sslmode=disable port=" + cmp.Or(port, "5432"))
 	if err != nil {
 		panic(err)
 	}
@@ -49,7 +53,7 @@ func postgresClient(from *host.Host, address string) client {
 
 func mariaClient(from *host.Host, address string) client {
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd, cfg.Net, cfg.Addr, cfg.DBName = "app", "secret", "tcp", address+":3306", "shop"
+	cfg.User, cfg.Passwd, cfg.Net, cfg.Addr, cfg.DBName = "app", "secret", "tcp", address, "shop"
 	cfg.Timeout, cfg.Logger = time.Second, &mysql.NopLogger{}
 	cfg.DialFunc = func(ctx context.Context, _, address string) (net.Conn, error) { return from.Dial(ctx, "tcp", address) }
 	connector, err := mysql.NewConnector(cfg)

@@ -40,6 +40,8 @@ var pairMistakes = []pairMistake{
 	{"primary-dies-in-fence", "", "2s", (*pair).testPrimaryDiesInFence},
 	{"replica-dies-without-nodes", "", "2s", (*pair).testReplicaDiesWithoutNodes},
 	{"full-former-primary", "", "2s", (*pair).testFullFormerPrimary},
+	{"invalid-database", "postgresql", "2s", (*pair).testInvalidDatabase},
+	{"lingering-client", "", "2s", (*pair).testLingeringClient},
 	{"remote-lacks-log", "", "2s", (*pair).testRemoteLacksLog},
 }
 

@@ -73,6 +73,19 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("failures", (*pair).testFailures, 3*time.Minute, tier.Seeded, tier.AlsoBench)
 	run("packet-loss", (*pair).testPacketLoss, 2*time.Minute, tier.AlsoBench)
 	run("clients", (*pair).testClients, time.Minute, tier.AlsoBench)
+	if engine == "postgresql" {
+		run("promoted-by-hand", (*pair).testPromotedByHand, 6*time.Minute)
+	}
+	for _, kind := range []string{"switchover", "failover"} {
+		if engine == "mariadb" { // a run of PostgreSQL takes the replica from the former primary first
+			t.Run("cut-voter-"+kind, func(t *testing.T) {
+				tier.Soak(t, time.Minute)
+				p := startPair(t, create(t), withApplication())
+				p.testCutVoter(kind)
+				p.checkRows()
+			})
+		}
+	}
 	for _, m := range pairMistakes {
 		if m.engine == "" || m.engine == engine {
 			t.Run(m.name, func(t *testing.T) {
