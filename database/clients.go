@@ -3,6 +3,7 @@ package database
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -31,9 +32,16 @@ func (s *Server) connected(ctx context.Context) []Client {
 	if err != nil {
 		return s.clients
 	}
+	found = slices.DeleteFunc(found, Client.onLoopback)
 	slices.SortFunc(found, func(a, b Client) int { return cmp.Compare(a.String(), b.String()) })
 	s.clients = slices.Compact(found)
 	return s.clients
+}
+
+// onLoopback reports whether a client has chosen its member on purpose: no name of a service leads to that address.
+func (c Client) onLoopback() bool {
+	address, err := netip.ParseAddr(c.Address)
+	return c.Address == "localhost" || err == nil && address.IsLoopback()
 }
 
 // pgClients leaves out the accounts of monitoring, which connect to each member on purpose.

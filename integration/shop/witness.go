@@ -54,7 +54,8 @@ func newWitness(d *deployment) *witness {
 	}
 	w.record = judge.Record{FilesNeedRows: d.app.foreign(), Rows: map[string]*judge.History{}, Files: map[string]*judge.History{}, StoreSites: map[string]string{}}
 	for _, s := range d.sites {
-		db, err := d.engine.open(s.database.Dial, s.database.Address.String())
+		// At the address of the member, the witness would be a client that has missed a failover.
+		db, err := d.engine.open(s.database.Dial, localhost.String())
 		d.must(err)
 		d.t.Cleanup(func() { _ = db.Close() })
 		w.databases[s], w.record.StoreSites[s.store] = db, s.name
