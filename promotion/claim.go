@@ -13,6 +13,7 @@ import (
 type findings struct {
 	promotes bool   // the member that is claimed is a replica
 	closed   bool   // the primary must be opened
+	fenced   bool   // this task has begun to fence an open primary
 	alone    bool   // the primary is open, and waits for no replica
 	writable bool   // the member that rejoins accepts writes
 	started  string // identifies the start of the replica
@@ -60,15 +61,17 @@ var fenceSteps = []step{
 	{"check the record", (*task).checkRecord, quick},
 	{"read the role", (*task).readRole, quick},
 	{"fence the primary", func(t *task, ctx context.Context) error {
+		t.fenced = !t.closed
 		_, err := t.primary.Fence(ctx)
 		return err
 	}, slow},
 }
 
-// fence blocks the writes to the member at a site. It reports whether that was an open primary before.
-func (p *pair) fence(ctx context.Context, site policy.SiteID, o options) (wasOpen bool, err error) {
+// fence blocks the writes to the member at a site. It reports whether it has begun to fence an open
+// primary, which can take effect despite an error.
+func (p *pair) fence(ctx context.Context, site policy.SiteID, o options) (fenced bool, err error) {
 	found, err := p.change(ctx, site, fenceSteps, o)
-	return !found.closed, err
+	return found.fenced, err
 }
 
 // reopenSteps need no claim: a primary that waits acknowledges nothing that the other member lacks.

@@ -64,7 +64,9 @@ func decide(v view) decision {
 		return d
 	}
 	d.cause = v.failure(d.primary)
-	d.rescues = d.cause == NoReply || d.cause == NoFlush || v.replaces(d.primary)
+	// A successor that has served needs no rescue. Its fence may be that of a later run.
+	fencedSince := v.members[d.primary].served && v.members[d.primary].fenced()
+	d.rescues = d.cause == NoReply || d.cause == NoFlush || v.replaces(d.primary) && !fencedSince
 	if d.rescues && v.yields { // the run can't continue without its primary
 		v.held = false
 	}

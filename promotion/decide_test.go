@@ -180,6 +180,11 @@ func TestDecide(t *testing.T) {
 			v.held, v.yields = true, true
 			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
 		}, "fence city-a | run"},
+		{"unreported successor, fenced by a switchover", func(v *view) {
+			v.claimFor(cityB)
+			v.held, v.yields = true, true
+			v.edit(cityB, func(m *memberView) { m.served, m.ReadOnly, m.Open = true, true, false })
+		}, "| run runs-alone"},
 		{"hold of an unknown run", func(v *view) { v.held, v.yields, v.unknownRun = true, true, "p-7f3a"; v.stall(time.Minute) }, "| unknown-run"},
 		{"promotion not finished", func(v *view) {
 			v.register.State, v.register.Site = register.Claimed, cityB
@@ -267,4 +272,46 @@ func FuzzSighting(f *testing.F) {
 			t.Errorf("found %+v after %+v, expected no action", d, s)
 		}
 	})
+}
+
+func TestOnlyAPromotionGivesUpErrantTransactions(t *testing.T) {
+	for name, tc := range map[string]struct {
+		promoted       time.Time
+		wroteAsReplica bool
+		givenUp        bool
+	}{
+		"a former primary":       {time.Now(), false, true},
+		"a withdrawn switchover": {time.Time{}, false, false},
+		"a write as a replica":   {time.Now(), true, false},
+	} {
+		v := healthyView()
+		v.replaced, v.promoted = []policy.SiteID{cityB}, tc.promoted
+		v.edit(cityB, func(m *memberView) { m.errant, m.wroteAsReplica = "up to 0-2-9", tc.wroteAsReplica })
+		if found := v.errant(cityB); (found == "") != tc.givenUp {
+			t.Errorf("%s: found %q, expected that it is given up: %t", name, found, tc.givenUp)
+		}
+	}
+}
+
+func TestEvidenceOfARevert(t *testing.T) {
+	at := func(timeline uint32, lsn uint64) database.Position { return database.WAL{Timeline: timeline, LSN: lsn} }
+	for name, tc := range map[string]struct {
+		unbroken       bool
+		received       database.Position
+		behind, forked bool
+	}{
+		"the replica follows":          {false, at(8, 100), false, false},
+		"the replica has more":         {false, at(8, 300), true, false},
+		"the replica is promoted":      {false, at(9, 100), false, true},
+		"the primary was always there": {true, at(9, 300), false, false},
+	} {
+		var replica check
+		replica.Role, replica.Received = database.Replica, tc.received
+		m := watched{unbroken: tc.unbroken}
+		m.Role, m.Written = database.Primary, at(8, 200)
+		m.compare(cityA, replica)
+		if (m.behind != nil) != tc.behind || (m.forked != nil) != tc.forked {
+			t.Errorf("%s: found behind %v and forked %v", name, m.behind, m.forked)
+		}
+	}
 }

@@ -25,6 +25,8 @@ type history struct {
 	confirmed *string
 	wasFenced bool // since it went back
 
+	served bool // it was seen open as a primary, and not as a replica since
+
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
@@ -40,6 +42,7 @@ type history struct {
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks = nil, false
+	h.served = h.served || c.Open
 	h.errant, h.searched, h.wroteAsReplica = "", "", false
 	if !c.fenced() { // a rebuild by hand also ends as a primary with less
 		h.suspectRevert(site, c.Written, before.Applied)
@@ -103,6 +106,7 @@ func (h *history) noteEffects(c, replica check) {
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c, before check) {
+	h.served = false
 	if before.Role == database.Primary {
 		h.suspectRevert(site, c.Received, before.Written)
 	}

@@ -312,8 +312,8 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		}
 		return err
 	case toFence:
-		wasOpen, err := o.pair.fence(ctx, a.Site, with)
-		if wasOpen && err == nil {
+		fenced, err := o.pair.fence(ctx, a.Site, with)
+		if fenced {
 			o.watcher.update(a.Site, func(m *watched) { m.fencedHere = time.Now() })
 		}
 		return err

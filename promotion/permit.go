@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // A decision rests on entries that may be old. So each procedure checks them again once it has its locks.
@@ -55,7 +56,7 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 	return record, nil
 }
 
-// outsideLimit is the time for which a voter without a majority waits for the members outside the pair.
+// outsideLimit is the time for which a voter without a majority waits for the other members.
 const outsideLimit = time.Second
 
 // mayLiftOwnFence returns an error unless this voter has fenced a primary itself. A run may have relied
@@ -66,10 +67,16 @@ func (o *owner) mayLiftOwnFence(ctx context.Context, site policy.SiteID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, outsideLimit)
 	defer cancel()
-	for _, other := range o.db.SitesBesides(site) {
-		if c := o.cluster.Members.Condition(ctx, &o.db, other); c.Role == database.Primary && c.Writable {
-			return fmt.Errorf("%s accepts writes", other)
-		}
+	others := o.db.SitesBesides(site)
+	writers := make([]error, len(others))
+	var asking supervise.WaitGroup // at the same time, because a silent member would use up the limit
+	for i, other := range others {
+		asking.Go(ctx, func() {
+			if c := o.cluster.Members.Condition(ctx, &o.db, other); c.Role == database.Primary && c.Writable {
+				writers[i] = fmt.Errorf("%s accepts writes", other)
+			}
+		})
 	}
-	return nil
+	asking.Wait()
+	return errors.Join(writers...)
 }
