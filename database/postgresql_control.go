@@ -309,6 +309,10 @@ func (c pgControl) fence(ctx context.Context) (disconnected int, err error) {
 		}
 		left, ending = c.endSessions(ctx, ended)
 	}
+	if closing != nil || ending != nil { // one more pass ends the sessions that were just starting
+		_ = c.settle(ctx)
+		_, _ = c.endSessions(ctx, ended)
+	}
 	_, flushing := c.query(ctx, pgFlush)
 	return len(ended), cmp.Or(closing, ending, flushing)
 }

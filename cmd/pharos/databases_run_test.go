@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -17,4 +18,11 @@ func TestMovedInPair(t *testing.T) {
 	wantPage(t, "orders: now at city-a. Writes were blocked for 1.1s. Data loss: none.\n", func(p *page) { p.movedText(run) })
 	run.Kind, run.Outage.Waits = plan.Failover, true
 	wantPage(t, "orders: now at city-a. Commits wait until city-b is its replica (without_replica: wait).\n", func(p *page) { p.movedText(run) })
+}
+
+func TestNoLossNamesItsCondition(t *testing.T) {
+	const want = "Data loss: none, unless MyISAM tables have lost rows in a crash."
+	if found := plannedLoss(plan.Run{CrashUnsafe: database.MariaDB.CrashUnsafe}); found != want {
+		t.Errorf("found %q, expected %q", found, want)
+	}
 }

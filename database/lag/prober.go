@@ -176,8 +176,11 @@ func (p *Prober) pollDisk(ctx context.Context, m *member, server *database.Serve
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, diskInterval)
-		full, _ := server.DiskFull(limited) // any other error says nothing about the disk
+		full, err := server.DiskFull(limited)
 		cancel()
+		if err != nil && database.FaultOf(err) != database.StatementFailed { // without a result, the last finding stays
+			continue
+		}
 		p.mu.Lock()
 		m.noteDisk(full, time.Now())
 		p.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
 )
 
 func TestWrites(t *testing.T) {
@@ -68,5 +69,14 @@ func TestWrites(t *testing.T) {
 		if found := after(2); found != tc.want {
 			t.Errorf("%s: found %q after 3 s, expected %q", name, found, tc.want)
 		}
+	}
+}
+
+func TestFullDiskFailsWrites(t *testing.T) {
+	now := time.Now()
+	s := Status{Database: "orders", Members: []Member{{Site: "city-a", Role: database.Primary, DiskFull: now.Add(-time.Minute)}}}
+	alarms, _ := Alarms([]Status{s}, nil, nil, now)
+	if w := s.Writes(now); w.State != policy.DiskFull || len(alarms) != 1 || alarms[0].Severity != policy.Critical {
+		t.Errorf("found %+v and the alarms %+v, expected a full disk with a critical alarm", w, alarms)
 	}
 }

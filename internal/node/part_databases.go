@@ -114,7 +114,7 @@ func (n *Node) withTTLs(states map[string]lag.PlanState) map[string]lag.PlanStat
 	for _, service := range n.state().running.settings.Policy.Services {
 		databases := service.Needs.Databases
 		if service.Follows.Database != "" {
-			databases = []string{service.Follows.Database}
+			databases = append(slices.Clip(databases), service.Follows.Database)
 		}
 		for _, name := range databases {
 			s := states[name]

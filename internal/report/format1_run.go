@@ -25,6 +25,7 @@ type run1 struct {
 	Restores  []restore1
 	Drill     *drill1 // nil for a real run
 	Previous  string  `json:"previous_drill"`
+	Unsafe    string  `json:"crash_unsafe"`
 	Steps     []step1
 	Confirmed []confirmation1
 	Elsewhere map[string][]string
@@ -249,7 +250,7 @@ func (r run1) plannedLoss() []cell1 {
 	if files != "" && verdict == "met" {
 		text, verdict = "none was found", cmp.Or(when1(len(r.Databases) > 0, "met for databases"), "not known")
 	}
-	text += files
+	text += when1(r.Unsafe != "" && len(r.Stray) == 0, ". "+r.Unsafe+" can have lost rows in a crash, which no log shows") + files
 	return []cell1{text1("Data loss"), short1("no loss"), text1(text), verdict1(verdict)}
 }
 
