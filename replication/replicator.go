@@ -283,6 +283,22 @@ func (j *job) readOwner(ctx context.Context) error {
 // Order changes the orders of a dataset at a target, or at all if target is empty. The error names the targets whose
 // owners do not get the order, and is an ErrPartial if others do.
 func (r *Replicator) Order(ctx context.Context, dataset, target string, change func(*Orders)) error {
+	return r.orderEach(ctx, dataset, target, func(_ string, o *Orders) { change(o) })
+}
+
+// OrderRun orders a run like Order, with the options Full, Accept and Discard. It returns the numbers of the orders by
+// Status.Lease. They can't be derived from a status, which may be older than the last order.
+func (r *Replicator) OrderRun(ctx context.Context, dataset, target string, options Orders) (map[string]uint64, error) {
+	numbers := map[string]uint64{}
+	err := r.orderEach(ctx, dataset, target, func(lease string, o *Orders) {
+		o.Run++
+		o.Full, o.Accept, o.Discard = options.Full, options.Accept, options.Discard
+		numbers[lease] = o.Run
+	})
+	return numbers, err
+}
+
+func (r *Replicator) orderEach(ctx context.Context, dataset, target string, change func(lease string, o *Orders)) error {
 	jobs, err := r.find(ctx, dataset, target)
 	if err != nil {
 		return err
@@ -291,7 +307,7 @@ func (r *Replicator) Order(ctx context.Context, dataset, target string, change f
 	for _, j := range jobs {
 		err := j.unread
 		if err == nil {
-			err = j.order(ctx, change)
+			err = j.order(ctx, func(o *Orders) { change(j.target.Name, o) })
 		}
 		if err != nil {
 			nodes := strings.Join(j.cfg.Eligible(j.dataset, j.target), " or ")

@@ -17,7 +17,7 @@ import (
 
 // orderedRun follows the run to a target that an operator ordered.
 type orderedRun struct {
-	last    uint64    // State.Done before the order
+	number  uint64    // of the order
 	read    time.Time // Status.Read of the newest state
 	changed time.Time // when that state arrived
 	stalled bool      // no node works on the run
@@ -32,8 +32,8 @@ func (r *orderedRun) over(s replication.Status, now time.Time) bool {
 		r.read, r.changed = s.Read, now
 	}
 	r.stalled = now.Sub(r.changed) > ownerTimeout
-	paused := s.Done > r.last && s.Condition == replication.Paused
-	ended := s.Ended > r.last && s.FullOrder <= r.last
+	paused := s.Done >= r.number && s.Condition == replication.Paused
+	ended := s.Ended >= r.number && s.FullOrder < r.number
 	return ended || paused || r.stalled
 }
 
@@ -50,17 +50,14 @@ func (r *orderedRun) failure(s replication.Status) string {
 
 // runDataset gives the order and shows the progress until the runs to all ordered targets are over.
 func (a *app) runDataset(ctx context.Context, name string, order api.ReplicationOrder) error {
-	before, err := a.replicationStatus(ctx, "", name)
-	if err != nil {
-		return err
-	}
 	runs := map[string]*orderedRun{} // by Status.Lease
-	for _, s := range before {
-		if order.Target == "" || order.Target == s.Target {
-			runs[s.Lease] = &orderedRun{last: s.Done}
+	err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
+		receipt, err := c.OrderWithReceipt(ctx, name, order)
+		for lease, number := range receipt.Runs {
+			runs[lease] = &orderedRun{number: number}
 		}
-	}
-	err = a.callNode(ctx, func(ctx context.Context, c *api.Client) error { return c.OrderReplication(ctx, name, order) })
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -101,7 +98,7 @@ func (a *app) ranDataset(all []replication.Status, runs map[string]*orderedRun) 
 	complete := true
 	var failures []string
 	for _, s := range all {
-		if run := runs[s.Lease]; s.Complete <= run.last {
+		if run := runs[s.Lease]; s.Complete < run.number {
 			complete = false
 			if text := run.failure(s); text != "" {
 				failures = append(failures, text)

@@ -7,7 +7,7 @@ import (
 	"github.com/scloudstack/pharos/replication"
 )
 
-// TestOrderedRun follows runs that end in different ways. The last order before was number 4.
+// TestOrderedRun follows runs that end in different ways. The order has the number 5.
 func TestOrderedRun(t *testing.T) {
 	begin := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
 	state := func(c replication.Condition, done, ended uint64) replication.Status {
@@ -32,7 +32,7 @@ func TestOrderedRun(t *testing.T) {
 		"the target failed its first test": {2 * time.Minute, state(replication.Failing, 4, 4), true, "the run to remote waits for a node that can use both stores: full"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run := &orderedRun{last: 4}
+			run := &orderedRun{number: 5}
 			run.over(tt.state, begin)
 			if got := run.over(tt.state, begin.Add(tt.after)); got != tt.over {
 				t.Errorf("over: found %v, expected %v", got, tt.over)

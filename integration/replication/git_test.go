@@ -2,6 +2,7 @@ package replication
 
 import (
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -55,7 +56,12 @@ func TestGitAfterKilledSources(t *testing.T) {
 
 		a.Start()
 		created := git.Created.Load()
-		a.must("replication", "run", "up")
+		stamp := time.Now().String()
+		a.write("stamp", stamp)
+		a.must("replication", "run", "up") // the node has no state of the copy yet
+		if found, err := os.ReadFile(filepath.Join(copied, "stamp")); string(found) != stamp {
+			t.Fatalf("the command has reported a complete run, but the copy has %q, expected %q: %v", found, stamp, err)
+		}
 		if phase() != objects.Complete {
 			continue
 		}

@@ -15,7 +15,8 @@ import (
 type ReplicationBackend interface {
 	// Replication returns the state of each dataset at each target.
 	Replication(ctx context.Context) ([]replication.Status, error)
-	OrderReplication(ctx context.Context, dataset string, o ReplicationOrder, author string) error
+	// OrderReplication returns ReplicationReceipt.Runs.
+	OrderReplication(ctx context.Context, dataset string, o ReplicationOrder, author string) (runs map[string]uint64, err error)
 }
 
 // ReplicationOrder is an order of an operator for a dataset.
@@ -26,6 +27,12 @@ type ReplicationOrder struct {
 	Full    bool   `json:"full,omitempty" doc:"run: also compare the contents"`
 	Accept  bool   `json:"accept,omitempty" doc:"run: apply the overwrites and deletes that block the dataset, once"`
 	Discard bool   `json:"discard,omitempty" doc:"run: also overwrite and delete the objects that another program wrote to the target, once"`
+}
+
+// ReplicationReceipt confirms an order.
+type ReplicationReceipt struct {
+	ReplicationOrder
+	Runs map[string]uint64 `json:"runs,omitempty" doc:"run: the number of the order by the lease of each copy. The run is complete when the state of that copy has this number in complete"`
 }
 
 // role returns the lowest role that may give the order. Only an order that can't discard data needs less than Approve.
@@ -45,18 +52,19 @@ func (h handlers) registerReplication(api huma.API) {
 	}
 	register(api, newOperation(Operate, http.MethodPost, "/v1/replication/{dataset}", "replication-order",
 		"Run, pause, resume, reverse or renew a dataset", "The node that copies the dataset carries the order out within 5 seconds. reverse, renew, accept and discard need the role approve.", http.StatusNotFound, http.StatusConflict),
-		func(ctx context.Context, caller Caller, in *input) (ReplicationOrder, error) {
+		func(ctx context.Context, caller Caller, in *input) (receipt ReplicationReceipt, err error) {
 			if err := caller.Authorize(in.Body.role(), "an order that can discard data of a dataset"); err != nil {
-				return in.Body, err
+				return receipt, err
 			}
 			hasRunOptions := in.Body.Full || in.Body.Accept || in.Body.Discard
 			if in.Body.Action != "run" && hasRunOptions {
-				return in.Body, newError(http.StatusUnprocessableEntity, "full, accept and discard belong to the action run, found %s", in.Body.Action)
+				return receipt, newError(http.StatusUnprocessableEntity, "full, accept and discard belong to the action run, found %s", in.Body.Action)
 			}
 			if (in.Body.Action == "reverse") != (in.Body.Source != "") {
-				return in.Body, newError(http.StatusUnprocessableEntity, "source belongs to the action reverse, which needs it")
+				return receipt, newError(http.StatusUnprocessableEntity, "source belongs to the action reverse, which needs it")
 			}
-			return in.Body, h.backend.OrderReplication(ctx, in.Dataset, in.Body, caller.Author)
+			runs, err := h.backend.OrderReplication(ctx, in.Dataset, in.Body, caller.Author)
+			return ReplicationReceipt{in.Body, runs}, err
 		})
 }
 
@@ -67,6 +75,11 @@ func (c *Client) Replication(ctx context.Context) ([]replication.Status, error) 
 
 // OrderReplication gives an order for a dataset.
 func (c *Client) OrderReplication(ctx context.Context, dataset string, o ReplicationOrder) error {
-	_, err := post[ReplicationOrder](ctx, c, "/v1/replication/"+url.PathEscape(dataset), o)
+	_, err := c.OrderWithReceipt(ctx, dataset, o)
 	return err
+}
+
+// OrderWithReceipt is OrderReplication for a caller that waits for the runs.
+func (c *Client) OrderWithReceipt(ctx context.Context, dataset string, o ReplicationOrder) (ReplicationReceipt, error) {
+	return post[ReplicationReceipt](ctx, c, "/v1/replication/"+url.PathEscape(dataset), o)
 }

@@ -12,8 +12,8 @@ func (b *recorded) Replication(context.Context) ([]replication.Status, error) {
 	return []replication.Status{{Dataset: "photos", Target: "remote", State: replication.State{Condition: replication.InSync}}}, b.note("replication")
 }
 
-func (b *recorded) OrderReplication(_ context.Context, dataset string, o ReplicationOrder, author string) error {
-	return b.note("replication %s %+v by %s", dataset, o, author)
+func (b *recorded) OrderReplication(_ context.Context, dataset string, o ReplicationOrder, author string) (map[string]uint64, error) {
+	return map[string]uint64{"remote": 7}, b.note("replication %s %+v by %s", dataset, o, author)
 }
 
 func TestReplication(t *testing.T) {
@@ -24,8 +24,8 @@ func TestReplication(t *testing.T) {
 	if err != nil || len(all) != 1 || all[0].Dataset != "photos" || all[0].Condition != replication.InSync {
 		t.Errorf("%+v, %v", all, err)
 	}
-	if err := c.OrderReplication(deadline(t), "photos", ReplicationOrder{Action: "run", Accept: true}); err != nil {
-		t.Error(err)
+	if receipt, err := c.OrderWithReceipt(deadline(t), "photos", ReplicationOrder{Action: "run", Accept: true}); receipt.Runs["remote"] != 7 {
+		t.Errorf("found %+v, %v, expected the number of the order", receipt, err)
 	}
 	if got, want := b.last(), "replication photos {Action:run Target: Source: Full:false Accept:true Discard:false} by "+ownName(); got != want {
 		t.Errorf("got %q, want %q", got, want)

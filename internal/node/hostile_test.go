@@ -132,10 +132,8 @@ services:`, testkit.FreePort(t)))
 		t.Errorf("found %v, expected an answer", got)
 	}
 	_, drain := r.order(policy.Order{Kind: policy.KindDrain, Key: "site/city-a"})
-	for _, err := range []error{
-		drain, r.node.CommandPlan(t.Context(), plan.Command{Run: "p-1", Action: "abort"}),
-		r.node.OrderReplication(t.Context(), "photos", api.ReplicationOrder{Action: "pause"}, "root"),
-	} {
+	_, pause := r.node.OrderReplication(t.Context(), "photos", api.ReplicationOrder{Action: "pause"}, "root")
+	for _, err := range []error{drain, pause, r.node.CommandPlan(t.Context(), plan.Command{Run: "p-1", Action: "abort"})} {
 		if want := "node a1 is exposed and accepts no orders: run the command on b1 or r1"; !errors.Is(err, api.ErrConflict) || err.Error() != want {
 			t.Errorf("found %v, expected %q", err, want)
 		}

@@ -193,19 +193,23 @@ func replicationMetrics(all []replication.Status, now time.Time, out scrape) {
 }
 
 // OrderReplication runs, pauses, resumes, reverses or renews a dataset.
-func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.ReplicationOrder, author string) error {
+func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.ReplicationOrder, author string) (runs map[string]uint64, err error) {
 	if err := n.acceptsOrders(); err != nil {
-		return err
+		return nil, err
 	}
-	err := n.orderReplication(ctx, dataset, o)
+	if o.Action == "run" {
+		runs, err = n.replicator.OrderRun(ctx, dataset, o.Target, replication.Orders{Full: o.Full, Accept: o.Accept, Discard: o.Discard})
+	} else {
+		err = n.changeDataset(ctx, dataset, o)
+	}
 	switch {
 	case errors.Is(err, replication.ErrUnknown):
-		return api.ErrNotFound.Errorf("%w", err)
+		return nil, api.ErrNotFound.Errorf("%w", err)
 	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere), errors.Is(err, replication.ErrNotRenewed), errors.Is(err, replication.ErrFollows):
 		err = api.ErrConflict.Errorf("%w", err)
 	}
 	if err != nil && !errors.Is(err, replication.ErrPartial) {
-		return err
+		return nil, err
 	}
 	text := o.Action + " " + dataset
 	if o.Source != "" {
@@ -224,10 +228,10 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 		text += " --discard"
 	}
 	n.record(ctx, cluster.Record{Who: author, What: "replication", Subject: text})
-	return err
+	return runs, err
 }
 
-func (n *Node) orderReplication(ctx context.Context, dataset string, o api.ReplicationOrder) error {
+func (n *Node) changeDataset(ctx context.Context, dataset string, o api.ReplicationOrder) error {
 	switch o.Action {
 	case "reverse":
 		err := n.replicator.CheckSource(ctx, dataset, o.Source)
@@ -238,15 +242,5 @@ func (n *Node) orderReplication(ctx context.Context, dataset string, o api.Repli
 	case "renew":
 		return n.replicator.Renew(ctx, dataset)
 	}
-	return n.replicator.Order(ctx, dataset, o.Target, func(to *replication.Orders) {
-		switch o.Action {
-		case "run":
-			to.Run++
-			to.Full, to.Accept, to.Discard = o.Full, o.Accept, o.Discard
-		case "pause":
-			to.Paused = true
-		case "resume":
-			to.Paused = false
-		}
-	})
+	return n.replicator.Order(ctx, dataset, o.Target, func(to *replication.Orders) { to.Paused = o.Action == "pause" })
 }
