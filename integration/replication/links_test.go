@@ -41,7 +41,8 @@ while swaps < int(sys.argv[1]):
 			os.rename(part + ".away", part)
 			break
 		except OSError:
-			pass
+			if not os.path.lexists(part + ".away"): # the node has deleted it from the copy
+				break
 `
 
 // TestLinksOfTheApplication lets www-data, which owns the folders above both stores as with Debian's
