@@ -74,7 +74,25 @@ var histories = []history{
 func (h history) play(t *testing.T, without protection) *world {
 	n := jointNight{request: h.request, after: h.after}
 	n.schedule = schedule{seed: 1, engine: h.engine, pair: true, faults: slices.Clone(h.faults), without: without}
-	return simulate(t, n.schedule, nil, n.play)
+	return simulate(t, n.schedule, nil, func(ctx context.Context, w *world) {
+		if n.has("revert") {
+			w.running.Go(w.expectFenceAfterRevert)
+		}
+		n.play(ctx, w)
+	})
+}
+
+// expectFenceAfterRevert checks a night in which city-a is reverted within 7 s, and no node has a fault.
+func (w *world) expectFenceAfterRevert() {
+	time.Sleep(7 * time.Second)
+	var due time.Time
+	w.locked(func() { due = w.reverted.Add(refenceTime) })
+	time.Sleep(time.Until(due))
+	w.locked(func() {
+		if w.sites["city-a"].Writable() {
+			w.violate("city-a accepts writes %v after its revert", refenceTime)
+		}
+	})
 }
 
 // TestHistories repeats each night, because the order of its goroutines differs.
@@ -222,7 +240,8 @@ type ruleless struct {
 func (s ruleless) Fence(ctx context.Context) (int, error) {
 	var otherClaimed bool
 	s.w.locked(func() {
-		otherClaimed = s.w.register().State == register.Claimed && s.w.register().Site != s.site && s.w.calls["promote"] == 0
+		now := s.w.register()
+		otherClaimed = now.State == register.Claimed && now.Site != s.site && s.w.sites[now.Site].Source != ""
 	})
 	if s.w.without == withoutFenceOfReverted && otherClaimed {
 		return 0, nil

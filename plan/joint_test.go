@@ -50,7 +50,7 @@ var (
 	}
 	jointEffects = []string{"freeze", "crash", "cut", "blind", "slow", "pending", "isolate", "restart", "restart", "stall", "abort"}
 	// mistakes are the faults that an operator causes on a server of the pair. A night has at most one.
-	mistakes = []string{"revert", "revert", "empty", "write to the replica", "delete log"}
+	mistakes = []string{"revert", "revert", "empty", "empty with a long log", "write to the replica", "delete log"}
 )
 
 func (p *process) connect(ctx context.Context, db *Database, m Member) (replicaset.Session, error) {
@@ -251,7 +251,7 @@ func TestJointRulesAreNeeded(t *testing.T) {
 		withoutHolds:    func(n jointNight) bool { return n.request.Kind == Switchover && has("freeze")(n) },
 		withoutGuard:    func(n jointNight) bool { return n.request.Kind == Failover },
 		withoutDiverged: has("revert"),
-		withoutIdentity: has("empty"),
+		withoutIdentity: has("empty with a long log"),
 		withoutSearch:   has("write to the replica"),
 		withoutKeeps:    has("pass the fence"),
 	} {

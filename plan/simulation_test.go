@@ -162,13 +162,20 @@ func (w *world) trigger(p *process, call string) {
 			w.switchOff(at.id)
 		case "stall":
 			at.StallsUntil = until
-		case "revert", "empty":
+		case "revert", "empty", "empty with a long log":
 			only := w.Lacks(allSites[(1+slices.Index(allSites, at.id))%2])
 			for _, number := range only { // no program can keep the rows that were only on that server
 				w.Written[number].Acknowledged = false
 			}
-			if at.Revert(at.snapshot); f.effect == "empty" { // it has the accounts of Pharos, but no tables
+			former := len(at.Log)
+			at.Revert(at.snapshot)
+			if f.effect != "revert" { // it has the accounts of Pharos, but no tables
 				at.Revert(databasetest.Server{Foreign: true, Unfenced: true})
+			}
+			if f.effect == "empty with a long log" { // so its position has not gone back
+				for range 2 * former {
+					w.Commit(at.id, false)
+				}
 			}
 			at.ShutDown(until)
 			if at.id == "city-a" {

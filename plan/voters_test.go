@@ -67,10 +67,17 @@ func (p *process) overviews() []promotion.Overview {
 	return promotion.Overviews(p.w.voters.pairs, p.manager.Status(), nil, nil, time.Now())
 }
 
-func (n *node) hasMajority(w *world) bool {
+func (n *node) hasMajority(w *world) bool { return w.majorityOfSites(n.reaches) }
+
+// exchangesLog reports whether a node has a majority in fact: it notices a cut only later.
+func (n *node) exchangesLog(w *world) bool {
+	return w.majorityOfSites(func(other *node) bool { return n == other || n.reaches(other) && w.connected(n, other) })
+}
+
+func (w *world) majorityOfSites(counts func(*node) bool) bool {
 	sites := 0
 	for _, id := range allSites {
-		if slices.ContainsFunc(w.nodes, func(other *node) bool { return other.Site == id && other.awake() && n.reaches(other) }) {
+		if slices.ContainsFunc(w.nodes, func(other *node) bool { return other.Site == id && other.awake() && counts(other) }) {
 			sites++
 		}
 	}
@@ -90,7 +97,7 @@ func (p *process) leader() (leader policy.NodeID) {
 // Get returns an old register while the node has no majority.
 func (p *process) Get(name string) (r register.Register) {
 	_ = p.do("", func() error {
-		if p.hasMajority(p.w) {
+		if p.exchangesLog(p.w) {
 			p.registers = p.w.voters.registers
 		}
 		r = p.registers[name]
@@ -105,11 +112,11 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 		call = ""
 	}
 	err = p.do(call, func() (err error) {
-		if p.w.without == withoutMajorityToOpen && c.Kind == register.Read && !p.hasMajority(p.w) {
+		if p.w.without == withoutMajorityToOpen && c.Kind == register.Read && !p.exchangesLog(p.w) {
 			now = p.registers[c.Database]
 			return nil
 		}
-		for !p.hasMajority(p.w) {
+		for !p.exchangesLog(p.w) {
 			if !p.pause(ctx, tick) {
 				return ctx.Err()
 			}
