@@ -19,9 +19,6 @@ import (
 
 const (
 	checkInterval = 200 * time.Millisecond
-	flushInterval = 2 * time.Second
-	// flushLimit is the time after which a primary that can't flush its log is down, unless failover.after is longer.
-	flushLimit = 10 * time.Second
 	// stale is the age at which the sighting of a voter no longer counts. A voter that has not run for as long was frozen.
 	stale = time.Second
 	// checkExpiry is the age at which the role of a member is no longer known. It also limits one check.
@@ -124,6 +121,7 @@ type received struct {
 // watcher checks the members of a pair, and collects the results of the other voters.
 type watcher struct {
 	failover *database.Failover
+	self     policy.NodeID
 	voters   []Voter
 	observe  bool
 	pair     *pair
@@ -142,7 +140,7 @@ type watcher struct {
 func newWatcher(cfg Config, p *pair) *watcher {
 	f := p.db.Failover
 	return &watcher{
-		pair: p, failover: f, voters: cfg.Voters, observe: cfg.Observe,
+		pair: p, failover: f, self: cfg.Node, voters: cfg.Voters, observe: cfg.Observe,
 		cutOff:  map[policy.SiteID]bool{},
 		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
@@ -277,36 +275,6 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 			}
 		})
 	}
-}
-
-// flush makes a primary flush its log from time to time. Each attempt has a new session, so it also finds
-// a server that serves its old sessions, but starts no new ones.
-func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
-	for supervise.Sleep(ctx, flushInterval) {
-		var err error
-		if w.member(site).Role == database.Primary {
-			w.update(site, func(m *watched) {
-				if m.unflushed.IsZero() {
-					m.unflushed = time.Now()
-				}
-			})
-			err = w.flushOnce(ctx, site)
-		}
-		if !database.FaultOf(err).Down() && !w.member(site).DiskFull {
-			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
-		}
-	}
-}
-
-func (w *watcher) flushOnce(ctx context.Context, site policy.SiteID) error {
-	ctx, cancel := context.WithTimeout(ctx, flushLimit)
-	defer cancel()
-	p, err := w.connect(ctx, site)
-	if err != nil {
-		return err
-	}
-	defer p.Close()
-	return p.Flush(ctx)
 }
 
 var errStranger = errors.New("another server answers at its address, for example with an empty data folder")
