@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -77,12 +78,14 @@ var errPooled = errors.New("found a connection pool such as PgBouncer, expected 
 
 func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error) {
 	open, cut := context.WithCancel(context.Background())
+	var accepted atomic.Bool
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if open.Err() != nil {
 			return nil, open.Err()
 		}
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
 		if err == nil {
+			accepted.Store(true)
 			context.AfterFunc(open, func() { conn.Close() })
 		}
 		return conn, err
@@ -95,6 +98,9 @@ func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error)
 		// PgBouncer rejects the settings of the session. A server would also send the severity in English.
 		if e, is := errors.AsType[*pgconn.PgError](err); is && e.Code == "08P01" && e.SeverityUnlocalized == "" {
 			return nil, &Error{InvalidDSN, fmt.Errorf("%w (%s)", errPooled, e.Message)}
+		}
+		if accepted.Load() && errors.Is(err, context.DeadlineExceeded) {
+			return nil, &Error{Unreachable, errSlowLogin}
 		}
 		return nil, &Error{s.fault(err), err}
 	}

@@ -282,10 +282,22 @@ func connectError(ctx context.Context, err error) error {
 
 // withoutTimeout replaces the errors of an interrupted connection, which differ between drivers.
 func withoutTimeout(ctx context.Context, err error) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, errSlowLogin) {
 		return errors.New("no response in time")
 	}
 	return err
+}
+
+// errSlowLogin reports that the host of a PostgreSQL server has accepted a connection, but the login has not ended.
+var errSlowLogin = errors.New("no response in time")
+
+// LoginLimit returns the time for an attempt to connect, after one that has ended with the error last, which
+// may be nil. Each login costs PostgreSQL a process, so attempts that are given up can keep a busy host overloaded.
+func LoginLimit(usual time.Duration, last error) time.Duration {
+	if errors.Is(last, errSlowLogin) {
+		return max(usual, 10*time.Second)
+	}
+	return usual
 }
 
 // Close closes the connection. The next Read opens a new connection.

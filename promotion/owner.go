@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
@@ -78,12 +80,12 @@ type attempt struct {
 	result  error // passed through ended
 }
 
-func newOwner(cfg Config, db database.Config, c Cluster, log *slog.Logger) *owner {
+func newOwner(cfg Config, db database.Config, c Cluster, redials *semaphore.Weighted, log *slog.Logger) *owner {
 	o := &owner{
 		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log.With("database", db.Name), pair: newPair(db, c, log),
 		ended: make(chan *attempt), attempts: map[action]*attempt{},
 	}
-	o.watcher, o.self.Name = newWatcher(cfg, o.pair), cfg.Node
+	o.watcher, o.self.Name = newWatcher(cfg, o.pair, redials), cfg.Node
 	if i := slices.IndexFunc(cfg.Voters, func(v Voter) bool { return v.Name == cfg.Node }); i >= 0 {
 		o.self = cfg.Voters[i]
 	}

@@ -52,8 +52,9 @@ type spare struct {
 
 // keepSpare keeps the spare session on the member at a site open until ctx ends.
 func (p *pair) keepSpare(ctx context.Context, site policy.SiteID) {
-	for ; ctx.Err() == nil; supervise.Sleep(ctx, spareDelay) {
-		session, err := p.dial(ctx, site, p.host.Watch)
+	for err := error(nil); ctx.Err() == nil; supervise.Sleep(ctx, database.LoginLimit(spareDelay, err)) {
+		var session *replicaset.KeptSession
+		session, err = p.dial(ctx, site, p.host.Watch)
 		if err != nil {
 			continue
 		}

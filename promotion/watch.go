@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
@@ -125,6 +127,7 @@ type watcher struct {
 	voters   []Voter
 	observe  bool
 	pair     *pair
+	redials  *semaphore.Weighted // shared by all watchers of the node
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
@@ -137,10 +140,10 @@ type watcher struct {
 	inSync    time.Time               // the same for all voters
 }
 
-func newWatcher(cfg Config, p *pair) *watcher {
+func newWatcher(cfg Config, p *pair, redials *semaphore.Weighted) *watcher {
 	f := p.db.Failover
 	return &watcher{
-		pair: p, failover: f, self: cfg.Node, voters: cfg.Voters, observe: cfg.Observe,
+		pair: p, redials: redials, failover: f, self: cfg.Node, voters: cfg.Voters, observe: cfg.Observe,
 		cutOff:  map[policy.SiteID]bool{},
 		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
@@ -215,9 +218,10 @@ func (w *watcher) dial(ctx context.Context, site policy.SiteID) (replicaset.Sess
 // repeat runs a check whenever it is due, in one session, which it replaces after an error.
 func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error, due func() bool) {
 	limit := max(checkExpiry, w.failover.After)
-	for ; ctx.Err() == nil; supervise.Sleep(ctx, checkInterval) {
-		dialing, cancel := context.WithTimeout(ctx, limit)
-		p, err := w.connect(dialing, site)
+	for err := error(nil); ctx.Err() == nil; supervise.Sleep(ctx, checkInterval) {
+		dialing, cancel := context.WithTimeout(ctx, database.LoginLimit(limit, err))
+		var p replicaset.Session
+		p, err = w.connect(dialing, site)
 		cancel()
 		for err == nil {
 			if due() {
@@ -258,6 +262,10 @@ func (*watcher) ping(ctx context.Context, _ policy.SiteID, p replicaset.Session)
 	return p.Ping(ctx)
 }
 
+// maxRedials limits the concurrent redials of a node, and suffices for one pair. If many members are
+// silent because a host is overloaded, a login for each would keep it so.
+const maxRedials = 16
+
 // redial opens more connections at the start of a silence. Under packet loss, TCP can stall some connections for seconds.
 func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 	var all supervise.WaitGroup
@@ -267,7 +275,11 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 		if silent := w.silence(site); silent < checkInterval+after/8 || silent > after {
 			continue
 		}
+		if !w.redials.TryAcquire(1) {
+			continue
+		}
 		all.Go(ctx, func() {
+			defer w.redials.Release(1)
 			ctx, cancel := context.WithTimeout(ctx, after)
 			defer cancel()
 			if p, err := w.connect(ctx, site); err == nil {

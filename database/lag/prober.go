@@ -189,12 +189,12 @@ func (p *Prober) pollDisk(ctx context.Context, m *member, server *database.Serve
 
 func (p *Prober) measure(ctx context.Context, t *tracker, m *member, server *database.Server) {
 	p.mu.Lock()
-	replica := m.state.Role == database.Replica
+	replica, limit := m.state.Role == database.Replica, database.LoginLimit(timeout, m.err)
 	p.mu.Unlock()
 	if replica {
 		supervise.Sleep(ctx, replicaDelay)
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	start := time.Now()
 	state, err := server.Read(limited)
