@@ -116,7 +116,7 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 			now = p.registers[c.Database]
 			return nil
 		}
-		for !p.exchangesLog(p.w) {
+		for !p.hasMajority(p.w) { // a request can arrive just before a cut
 			if !p.pause(ctx, tick) {
 				return ctx.Err()
 			}
