@@ -90,16 +90,25 @@ func (v *verdict) judgeAlarm(rule Rule, outage Period, views []View) {
 		return
 	}
 	first, last := critical[0], critical[len(critical)-1]
-	sent := slices.ContainsFunc(v.Notifications, func(e alert.Event) bool {
-		return e.State == alert.Raised && e.At.After(outage.From) &&
-			slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Cause == e.Cause })
-	})
 	due := first.At.Add(delivery)
 	if first.Summary.Verdict.Cause == "" { // a planned run is shown at once, but becomes an alarm only if it lasts
 		due = due.Add(detection)
 	}
+	sent := slices.ContainsFunc(v.Notifications, func(e alert.Event) bool {
+		shown := slices.ContainsFunc(critical, func(w View) bool { return w.Summary.Verdict.Cause == e.Cause })
+		// An alarm can precede the outage: on a full disk, the last page of a table still has room for some orders.
+		inForce := e.At.After(outage.From) || !v.clearedBefore(e, due)
+		return e.State == alert.Raised && shown && inForce
+	})
 	if !sent && !last.At.Before(due) {
 		waited := Delay{Period{first.At, last.At}, due.Sub(first.At)}
 		v.reportDelay(rule, outage.String(), last.At, waited, "the webhook did not receive %q, and all orders failed %s", first.Summary.Verdict.Title, outage)
 	}
+}
+
+// clearedBefore reports whether the webhook was told before a time that a raised alarm had ended.
+func (r *Record) clearedBefore(raised alert.Event, t time.Time) bool {
+	return slices.ContainsFunc(r.Notifications, func(e alert.Event) bool {
+		return e.State == alert.Cleared && e.Cause == raised.Cause && e.At.After(raised.At) && e.At.Before(t)
+	})
 }
