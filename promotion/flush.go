@@ -23,6 +23,7 @@ func (w *watcher) flush(ctx context.Context, site policy.SiteID) {
 		var err error
 		if w.beginFlush(site) {
 			err = w.flushOnce(ctx, site)
+			w.update(site, func(m *watched) { m.flushFailed = err != nil })
 		}
 		if !database.FaultOf(err).Down() && !w.member(site).DiskFull {
 			w.update(site, func(m *watched) { m.unflushed = time.Time{} })
@@ -49,10 +50,14 @@ func (w *watcher) beginFlush(site policy.SiteID) bool {
 		}
 	}
 	if failing == 0 && w.flusher(site, now) != w.self {
+		m.flushSkipped = true
 		return false
 	}
-	// This voter has skipped its last flush, which must not delay the failover.
-	m.unflushed = now.Add(-min(failing, flushInterval))
+	m.unflushed = now
+	if m.flushSkipped { // that must not delay the failover
+		m.unflushed = now.Add(-min(failing, flushInterval))
+	}
+	m.flushSkipped = false
 	return true
 }
 
@@ -62,7 +67,9 @@ func (w *watcher) flusher(site policy.SiteID, now time.Time) policy.NodeID {
 	able := slices.DeleteFunc(slices.Clone(w.voters), func(v Voter) bool {
 		r := w.peers[v.Name]
 		checks := now.Sub(r.at) < stale && r.Members[site].Known && !r.Observe
-		return !checks && v.Name != w.self
+		// A voter whose new sessions are refused would not notice a stuck disk.
+		flushes := checks && !r.Members[site].FlushFailed
+		return !flushes && v.Name != w.self
 	})
 	if len(able) == 0 {
 		return w.self

@@ -151,6 +151,28 @@ func TestFaults(t *testing.T) {
 	}
 }
 
+func TestOneVoterCantHideAStuckDisk(t *testing.T) {
+	for _, site := range []policy.SiteID{cityA, cityB, remote} {
+		simulate(t, string(site), nil, func(w *simulation) {
+			w.after(5*time.Second, func() { w.nodes[site].client.Refusal = errRejected })
+			w.after(14*time.Second, func() { w.servers[cityA].DiskStuck = true })
+			w.expect(1, 13*time.Second)
+		})
+	}
+}
+
+// A voter that can't reach the primary never flushes, so the others flush each time.
+func TestSlowFlushIsNoFailureBesideACutVoter(t *testing.T) {
+	for pause := range 4 {
+		simulate(t, fmt.Sprint(pause), nil, func(w *simulation) {
+			w.after(15*time.Second+time.Duration(pause)*flushInterval/4, func() { w.cut(remote, cityA) })
+			w.after(flushLimit-time.Second/2, func() { w.servers[cityA].DiskStuck = true })
+			w.after(5*time.Second, func() { w.servers[cityA].DiskStuck = false })
+			w.expect(0, flushLimit)
+		})
+	}
+}
+
 func TestIdlePrimaryIsClaimedBeforeTheFirstCommit(t *testing.T) {
 	simulate(t, "replica frozen", counting, func(w *simulation) {
 		w.after(5*time.Second, func() { w.idle = true })

@@ -72,10 +72,13 @@ func (c check) waitsForThird(replica check) bool {
 type watched struct {
 	check // the last that has succeeded
 	history
-	err       error     // of the last check
-	replied   time.Time // last time
-	stranger  bool      // another server answers at its address
-	unflushed time.Time // start of the first flush that has failed since a success; zero if there is none
+	err      error     // of the last check
+	replied  time.Time // last time
+	stranger bool      // another server answers at its address
+
+	unflushed    time.Time // start of the first flush that has failed since a success; zero if there is none
+	flushFailed  bool      // the last flush of this voter has ended with any error
+	flushSkipped bool      // this voter has left the last flush to another
 
 	waitsSince time.Time // from when it was seen as a waiting primary without a gap; zero if it is none
 	owed       bool      // its replica owes it a confirmation
@@ -485,6 +488,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Alone: m.alone, Lacks: m.lacks}
 		s.Ahead = m.ahead != nil || m.Role == database.Replica && w.members[w.failover.Other(site)].forked != nil
 		s.Unchecked = badDSN(m.err)
+		s.FlushFailed = m.flushFailed
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {
 			s.Unflushed = since(m.unflushed)

@@ -1,6 +1,7 @@
 package databasetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,8 @@ type Client struct {
 	Delay func(call string) time.Duration
 	// Alive reports whether the process runs.
 	Alive func() bool
+	// Refusal is the error of new sessions of this client alone, or nil.
+	Refusal error
 
 	stalls int
 }
@@ -47,7 +50,7 @@ func (c *Client) Connect(ctx context.Context, _ *database.Config, m database.Mem
 			return ErrUnreachable
 		}
 		s.boots, s.last = s.server.Boots, time.Now()
-		return s.server.Refusal
+		return cmp.Or(s.server.Refusal, c.Refusal)
 	})
 	if err != nil {
 		return nil, err
