@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -21,7 +19,7 @@ type Manager struct {
 	cluster      Cluster
 	log          *slog.Logger
 	reconfigured chan struct{}
-	redials      *semaphore.Weighted // see maxRedials
+	limits       limits
 
 	mu     sync.Mutex
 	cfg    Config
@@ -30,10 +28,7 @@ type Manager struct {
 
 // New returns a manager that does nothing until Run.
 func New(cfg Config, c Cluster, log *slog.Logger) *Manager {
-	return &Manager{
-		cluster: c, log: log, cfg: cfg, reconfigured: make(chan struct{}, 1), owners: map[string]*owner{},
-		redials: semaphore.NewWeighted(maxRedials),
-	}
+	return &Manager{cluster: c, log: log, cfg: cfg, reconfigured: make(chan struct{}, 1), limits: newLimits(), owners: map[string]*owner{}}
 }
 
 // Run works until ctx ends.
@@ -50,7 +45,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			if m.owner(db.Name) != nil {
 				continue
 			}
-			o := newOwner(cfg, db, m.cluster, m.redials, m.log)
+			o := newOwner(cfg, db, m.cluster, m.limits, m.log)
 			ctx, stop := context.WithCancel(ctx)
 			o.stop = stop
 			m.mu.Lock()

@@ -12,8 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
@@ -49,6 +47,7 @@ type owner struct {
 	log     *slog.Logger
 	watcher *watcher
 	pair    *pair
+	limits  limits
 	stop    context.CancelFunc
 
 	status atomic.Pointer[Status] // nil at first
@@ -80,12 +79,12 @@ type attempt struct {
 	result  error // passed through ended
 }
 
-func newOwner(cfg Config, db database.Config, c Cluster, redials *semaphore.Weighted, log *slog.Logger) *owner {
+func newOwner(cfg Config, db database.Config, c Cluster, l limits, log *slog.Logger) *owner {
 	o := &owner{
 		db: db, voters: cfg.Voters, observe: cfg.Observe, cluster: c, log: log.With("database", db.Name), pair: newPair(db, c, log),
-		ended: make(chan *attempt), attempts: map[action]*attempt{},
+		limits: l, ended: make(chan *attempt), attempts: map[action]*attempt{},
 	}
-	o.watcher, o.self.Name = newWatcher(cfg, o.pair, redials), cfg.Node
+	o.watcher, o.self.Name = newWatcher(cfg, o.pair, l.redials), cfg.Node
 	if i := slices.IndexFunc(cfg.Voters, func(v Voter) bool { return v.Name == cfg.Node }); i >= 0 {
 		o.self = cfg.Voters[i]
 	}
@@ -273,6 +272,9 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	case a.Verb == toRejoin, a.Verb == toRecord: // they take no lock that another action needs
 		o.start(ctx, at, v, d)
 	case o.running == nil:
+		if a.Verb == toRelease && !o.limits.releases.TryAcquire(1) {
+			return
+		}
 		o.running = at
 		o.start(ctx, at, v, d)
 	case a.Verb == toClaim && (o.running.Verb != toFence || o.running.Site != a.Site), a.Verb == toFence && o.running.Verb == toRelease:
@@ -292,6 +294,9 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	o.work.Go(ctx, func() {
 		defer cancel()
 		at.result = o.execute(limited, at.action, v, d, report)
+		if at.Verb == toRelease {
+			o.limits.releases.Release(1)
+		}
 		select {
 		case o.ended <- at:
 		case <-ctx.Done():

@@ -25,6 +25,9 @@ const (
 	stale = time.Second
 	// checkExpiry is the age at which the role of a member is no longer known. It also limits one check.
 	checkExpiry = 2 * time.Second
+	// firstCheckLimit is longer, because the first check of a session fills the caches of its server process.
+	// On a busy host, a new session would only repeat that work.
+	firstCheckLimit = 10 * time.Second
 	// echoExpiry limits the round trip of sightings between two voters.
 	echoExpiry = 2 * time.Second
 )
@@ -130,7 +133,7 @@ type watcher struct {
 	voters   []Voter
 	observe  bool
 	pair     *pair
-	redials  *semaphore.Weighted // shared by all watchers of the node
+	redials  *semaphore.Weighted // see maxRedials
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
@@ -226,11 +229,12 @@ func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(contex
 		var p replicaset.Session
 		p, err = w.connect(dialing, site)
 		cancel()
-		for err == nil {
+		for next := max(limit, firstCheckLimit); err == nil; {
 			if due() {
-				asking, cancel := context.WithTimeout(ctx, limit)
+				asking, cancel := context.WithTimeout(ctx, next)
 				err = w.recordReply(site, do(asking, site, p))
 				cancel()
+				next = limit
 			}
 			if err == nil && !supervise.Sleep(ctx, checkInterval) {
 				err = ctx.Err()
@@ -265,10 +269,6 @@ func (*watcher) ping(ctx context.Context, _ policy.SiteID, p replicaset.Session)
 	return p.Ping(ctx)
 }
 
-// maxRedials limits the concurrent redials of a node, and suffices for one pair. If many members are
-// silent because a host is overloaded, a login for each would keep it so.
-const maxRedials = 16
-
 // redial opens more connections at the start of a silence. Under packet loss, TCP can stall some connections for seconds.
 func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 	var all supervise.WaitGroup
@@ -288,6 +288,7 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 			if p, err := w.connect(ctx, site); err == nil {
 				p.Close()
 			}
+			<-ctx.Done() // it counts for the whole time
 		})
 	}
 }
