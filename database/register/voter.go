@@ -115,8 +115,21 @@ func (v *Voter) Run(ctx context.Context) error {
 		for range len(v.inbox) { // one write serves all of them
 			v.step(<-v.inbox)
 		}
+		v.proposeWaiting()
 		v.dropCanceled()
 		v.deliver(v.group.ready())
+	}
+}
+
+// proposeWaiting proposes the changes of all callers that wait. The loss of a site brings a claim for each pair.
+func (v *Voter) proposeWaiting() {
+	for {
+		select {
+		case c := <-v.calls:
+			v.open[v.group.propose(c.change)] = c
+		default:
+			return
+		}
 	}
 }
 
