@@ -63,6 +63,11 @@ func listen(addr, own netip.AddrPort, blocked *atomic.Pointer[blockList], allowe
 	if err := udp.SetReadBuffer(udpBuffer); err != nil {
 		log.Debug("gossip receive buffer", "err", err)
 	}
+	// The kernel keeps datagrams for a dead host on the same link while it asks for its address, up to the default
+	// size of this buffer (unres_qlen_bytes in arp(7)). They would hold up those for all other nodes.
+	if err := udp.SetWriteBuffer(udpBuffer); err != nil {
+		log.Debug("gossip send buffer", "err", err)
+	}
 	n := &network{
 		addr: unmapped(bound), own: own, udp: udp, tcp: admit.Listen(tcp, maxHandshakes, log),
 		blocked: blocked, filter: allowed, log: admit.Log(log), stats: stats,

@@ -120,13 +120,14 @@ func (r *resolver) lookUp() string {
 }
 
 func (r *resolver) ask(node string) (*dns.A, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
-	defer cancel()
-	conn, err := r.host.Dial(ctx, "udp", "10.2.0."+node+":53")
+	// The time of the node begins after Dial, which waits for a new thread of this process.
+	conn, err := r.host.Dial(context.Background(), "udp", "10.2.0."+node+":53")
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+	defer cancel()
 	question := new(dns.Msg).SetQuestion("www.shop.example.", dns.TypeA)
 	answer, _, err := new(dns.Client).ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
 	if err != nil || len(answer.Answer) != 1 {

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 )
@@ -21,6 +23,10 @@ const (
 	firstPort = 6000
 	idleTime  = 20 * time.Second // of a measurement
 )
+
+// serviceShare gives a node ten times the usual share of the processors, as CPUWeight in deploy/pharos.service does.
+// Each process of PostgreSQL has a session of its own, and with it a whole share (sched(7), autogroup).
+const serviceShare = `echo -10 >/proc/self/autogroup; exec nice -n -10 "$@"`
 
 // fleet has many pairs of small servers, each with a port of its own on the hosts of both cities.
 type fleet struct {
@@ -56,6 +62,9 @@ func (f fleet) test(t *testing.T) {
 	t.Cleanup(p.printPromotionLogs)
 	withoutDatabases, _, _ := strings.Cut(pairConfig, "services:")
 	p.configure(withoutDatabases, func(site string) (string, string) { return f.dsn(site, firstPort) })
+	for _, node := range p.nodes {
+		node.Wrapper = []string{"sh", "-c", serviceShare, "sh"}
+	}
 	p.startNodes()
 	before := p.idleCost()
 
@@ -79,6 +88,25 @@ func (f fleet) test(t *testing.T) {
 		}
 	}
 	f.loseSite(p)
+	f.checkVotersHearEachOther(p)
+}
+
+// checkVotersHearEachOther ends the neighbor entries of the lost site, as the kernel does within a minute.
+// It then keeps the datagrams to that site, which must not hold up those to the other.
+func (f fleet) checkVotersHearEachOther(p *pair) {
+	survivors := sites[1:]
+	time.Sleep(idleTime / 4) // until the work of the failovers has ended
+	began := map[string]int{}
+	for _, site := range survivors {
+		began[site] = len(p.nodes[site].Log.Text())
+		f.network.ip(f.network.hosts[site], "neighbor flush all")
+	}
+	time.Sleep(idleTime / 2)
+	for _, site := range survivors {
+		if log := p.nodes[site].Log.Text()[began[site]:]; strings.Contains(log, "the group of voters has changed") {
+			p.t.Errorf("the node at %s has lost the leader of the voters:\n%s", site, log)
+		}
+	}
 }
 
 // addDatabases adds each pair to the configuration, with a service that follows its primary.
@@ -180,6 +208,15 @@ func (f fleet) loseSite(p *pair) {
 	limit(p.t, "longest outage", slices.Max(outages), writesContinue)
 }
 
+// leaveDiskToNodes gives the servers a file system of their own, as other hosts would have. Each promotion
+// copies a log file of 16 MB, for which the writes of the voters would wait.
+func (s *servers) leaveDiskToNodes() {
+	if err := unix.Mount("tmpfs", s.dir, "tmpfs", 0, fmt.Sprintf("mode=700,uid=%d,gid=%d", s.owner.Uid, s.owner.Gid)); err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { _ = unix.Unmount(s.dir, unix.MNT_DETACH) })
+}
+
 func documentedSetup(t *testing.T, engine string) string {
 	t.Helper()
 	administrator, err := os.ReadFile("../../deploy/databases/" + engine + ".sql")
@@ -192,6 +229,7 @@ func documentedSetup(t *testing.T, engine string) string {
 // newPostgreSQLFleet has the default authentication of Debian for all connections of nodes.
 func newPostgreSQLFleet(t *testing.T) fleet {
 	p := newPostgres(t, newNetwork(t))
+	p.leaveDiskToNodes()
 	p.run("city-a", p.programs+"initdb", "-D", "template", "-U", "postgres", "--auth=trust", "--no-sync")
 	p.write("template/postgresql.conf", "listen_addresses = '*'\nunix_socket_directories = ''\nshared_buffers = 16MB\nfsync = off\nwal_log_hints = on\nwal_keep_size = 64MB\n")
 	p.write("template/pg_hba.conf", "host all all 127.0.0.1/32 trust\nhost all all 0.0.0.0/0 scram-sha-256\nhost replication all 0.0.0.0/0 scram-sha-256\n")
@@ -220,6 +258,7 @@ func newPostgreSQLFleet(t *testing.T) fleet {
 
 func newMariaDBFleet(t *testing.T) fleet {
 	m := newMariaDB(t, newNetwork(t))
+	m.leaveDiskToNodes()
 	restoreFence, err := os.ReadFile("../../deploy/databases/mariadb-init.sql")
 	if err != nil {
 		t.Fatal(err)
