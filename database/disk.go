@@ -27,9 +27,13 @@ func (s *Server) DiskFull(ctx context.Context) (bool, error) {
 		}
 	}
 	_, err := s.session.query(ctx, s.engine.protocol.spill)
-	// Only disk_full counts. With temp_file_limit, for example, the error is 53400.
-	if e, is := errors.AsType[*pgconn.PgError](err); is && e.Code == "53100" {
-		return true, nil
+	if e, is := errors.AsType[*pgconn.PgError](err); is {
+		switch e.Code {
+		case "53100": // disk_full
+			return true, nil
+		case "53400": // temp_file_limit allows no further check, so a finding could never end
+			return false, nil
+		}
 	}
 	if err != nil {
 		err = &Error{s.session.fault(err), withoutTimeout(ctx, err)}

@@ -178,7 +178,7 @@ func (p *Prober) pollDisk(ctx context.Context, m *member, server *database.Serve
 		limited, cancel := context.WithTimeout(ctx, diskInterval)
 		full, err := server.DiskFull(limited)
 		cancel()
-		if err != nil && database.FaultOf(err) != database.StatementFailed { // without a result, the last finding stays
+		if err != nil { // without a result, the last finding stays
 			continue
 		}
 		p.mu.Lock()

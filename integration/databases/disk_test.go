@@ -55,7 +55,9 @@ func TestFullDiskIsFound(t *testing.T) {
 		t.Errorf("the server has logged the temporary files:\n%s", log)
 	}
 	p.sql("city-a", "ALTER ROLE pharos RESET temp_file_limit")
-	expect("with a limit", false, true)
+	expect("with a limit", false, false)
+	p.sql("city-a", "REVOKE EXECUTE ON FUNCTION repeat FROM PUBLIC")
+	expect("without a result", false, true)
 }
 
 // TestFenceWithoutAPrivilege can't end the sessions of applications, but must still block their writes.
