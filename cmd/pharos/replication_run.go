@@ -73,6 +73,10 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 			return err
 		}
 		all = slices.DeleteFunc(all, func(s replication.Status) bool { return runs[s.Lease] == nil })
+		if len(all) < len(runs) {
+			bar.end()
+			return fmt.Errorf("found %d of the %d ordered copies of %s: the configuration has changed. See pharos replication status %[3]s", len(all), len(runs), name)
+		}
 		running := false
 		var total transfer.Amount
 		for _, s := range all {
