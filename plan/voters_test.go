@@ -116,7 +116,11 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 			now = p.registers[c.Database]
 			return nil
 		}
-		for !p.hasMajority(p.w) { // a request can arrive just before a cut
+		arrives := p.hasMajority // a change can have been sent just before a cut
+		if c.Kind == register.Read {
+			arrives = p.exchangesLog
+		}
+		for !arrives(p.w) {
 			if !p.pause(ctx, tick) {
 				return ctx.Err()
 			}
