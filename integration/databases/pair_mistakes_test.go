@@ -28,6 +28,8 @@ type pairMistake struct {
 var pairMistakes = []pairMistake{
 	{"reverted-primary", "", "8s", func(p *pair) { p.testRevertedPrimary("city-b") }},
 	{"reverted-primary-kept", "postgresql", "8s", func(p *pair) { p.testRevertedPrimary("city-a") }},
+	{"rewound-then-reverted", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-b") }},
+	{"rewound-then-reverted-kept", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-a") }},
 	{"reverted-former-primary", "", "2s", (*pair).testRevertedFormerPrimary},
 	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
 	{"empty-primary-with-accounts", "", "4s", func(p *pair) { p.testEmptyPrimary(true) }},

@@ -88,13 +88,7 @@ func (p *pair) testPromotedByHand() {
 	for round := range tier.Size(2, 30) {
 		rest := occupyCores(round % 2 * 2 * runtime.NumCPU())
 		began := time.Now()
-		p.servers.sql("city-b", "SELECT pg_promote()")
-		testkit.Eventually(p.t, func() error {
-			if recovers, err := p.servers.try("city-b", "SELECT pg_is_in_recovery()"); recovers != "t" {
-				return fmt.Errorf("round %d: city-b is no replica yet: %v", round, err)
-			}
-			return nil
-		})
+		p.promoteByHand()
 		primary, promotions := p.awaitSync()
 		rest()
 		p.awaitWrites("city-a", cities...)
@@ -109,6 +103,27 @@ func (p *pair) testPromotedByHand() {
 		}
 		p.servers.removeCopies()
 	}
+}
+
+// promoteByHand promotes the replica at city-b, and waits until Pharos has made it a replica again.
+func (p *pair) promoteByHand() {
+	p.t.Helper()
+	p.servers.sql("city-b", "SELECT pg_promote()")
+	testkit.Eventually(p.t, func() error {
+		if recovers, err := p.servers.try("city-b", "SELECT pg_is_in_recovery()"); recovers != "t" {
+			return fmt.Errorf("city-b is no replica yet: %v", err)
+		}
+		return nil
+	})
+}
+
+// testRevertAfterPromotionByHand needs an operator's failover just after the replica was rewound from a
+// timeline of its own. The rebuilds that follow must end.
+func (p *pair) testRevertAfterPromotionByHand(chosen string) {
+	p.promoteByHand()
+	p.awaitSync()
+	p.servers.removeCopies()
+	p.testRevertedPrimary(chosen)
 }
 
 // occupyCores runs some endless loops until the result is called.
