@@ -161,11 +161,12 @@ func TestOneVoterCantHideAStuckDisk(t *testing.T) {
 	}
 }
 
-// A voter that can't reach the primary never flushes, so the others flush each time.
+// Once a voter that can't reach the primary has joined in, its flush fails for good. So the others flush each time.
 func TestSlowFlushIsNoFailureBesideACutVoter(t *testing.T) {
 	for pause := range 4 {
 		simulate(t, fmt.Sprint(pause), nil, func(w *simulation) {
-			w.after(15*time.Second+time.Duration(pause)*flushInterval/4, func() { w.cut(remote, cityA) })
+			w.after(5*time.Second, func() { w.cut(remote, cityA); w.servers[cityA].DiskStuck = true })
+			w.after(15*time.Second+time.Duration(pause)*flushInterval/4, func() { w.servers[cityA].DiskStuck = false })
 			w.after(flushLimit-time.Second/2, func() { w.servers[cityA].DiskStuck = true })
 			w.after(5*time.Second, func() { w.servers[cityA].DiskStuck = false })
 			w.expect(0, flushLimit)
