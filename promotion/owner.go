@@ -74,6 +74,7 @@ type attempt struct {
 	action
 	due     time.Time          // for the voter that goes first
 	cancel  context.CancelFunc // nil unless it runs
+	leave   func()             // frees its place in a limit; nil if it needs none
 	backoff time.Duration
 	err     error // of the last execution
 	result  error // passed through ended
@@ -272,14 +273,22 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	case a.Verb == toRejoin, a.Verb == toRecord: // they take no lock that another action needs
 		o.start(ctx, at, v, d)
 	case o.running == nil:
-		if a.Verb == toRelease && !o.limits.releases.TryAcquire(1) {
-			return
+		if o.findsRoom(at) {
+			o.running = at
+			o.start(ctx, at, v, d)
 		}
-		o.running = at
-		o.start(ctx, at, v, d)
 	case a.Verb == toClaim && (o.running.Verb != toFence || o.running.Site != a.Site), a.Verb == toFence && o.running.Verb == toRelease:
 		o.running.cancel() // it may wait for a lost server
 	}
+}
+
+// findsRoom reports whether the limits of the node allow an attempt, and then takes its place.
+func (o *owner) findsRoom(at *attempt) (ok bool) {
+	if at.Verb != toRelease {
+		return true
+	}
+	at.leave, ok = o.limits.releases.take()
+	return ok
 }
 
 var errKept = errors.New("a run still needs the data of the former primary: see pharos plan status")
@@ -294,9 +303,6 @@ func (o *owner) start(ctx context.Context, at *attempt, v view, d decision) {
 	o.work.Go(ctx, func() {
 		defer cancel()
 		at.result = o.execute(limited, at.action, v, d, report)
-		if at.Verb == toRelease {
-			o.limits.releases.Release(1)
-		}
 		select {
 		case o.ended <- at:
 		case <-ctx.Done():
@@ -374,6 +380,9 @@ func (o *owner) announce(ctx context.Context, site policy.SiteID, r Report) erro
 // finish records the end of an execution.
 func (o *owner) finish(at *attempt) {
 	now := time.Now()
+	if at.leave != nil {
+		at.leave()
+	}
 	if at == o.running {
 		o.running, o.changed = nil, now
 	}

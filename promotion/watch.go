@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
@@ -25,8 +23,8 @@ const (
 	stale = time.Second
 	// checkExpiry is the age at which the role of a member is no longer known. It also limits one check.
 	checkExpiry = 2 * time.Second
-	// firstCheckLimit is longer, because the first check of a session fills the caches of its server process.
-	// On a busy host, a new session would only repeat that work.
+	// firstCheckLimit applies after the first check of a session has run out of time. That check fills the caches
+	// of its server process, so on a busy host each new session would fail in the same way.
 	firstCheckLimit = 10 * time.Second
 	// echoExpiry limits the round trip of sightings between two voters.
 	echoExpiry = 2 * time.Second
@@ -133,7 +131,7 @@ type watcher struct {
 	voters   []Voter
 	observe  bool
 	pair     *pair
-	redials  *semaphore.Weighted // see maxRedials
+	redials  limit
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
@@ -146,7 +144,7 @@ type watcher struct {
 	inSync    time.Time               // the same for all voters
 }
 
-func newWatcher(cfg Config, p *pair, redials *semaphore.Weighted) *watcher {
+func newWatcher(cfg Config, p *pair, redials limit) *watcher {
 	f := p.db.Failover
 	return &watcher{
 		pair: p, redials: redials, failover: f, self: cfg.Node, voters: cfg.Voters, observe: cfg.Observe,
@@ -221,20 +219,27 @@ func (w *watcher) dial(ctx context.Context, site policy.SiteID) (replicaset.Sess
 	return w.pair.host.Watch(ctx, &w.pair.db, w.pair.db.Member(site))
 }
 
+// checkLimit returns the time that one check may take.
+func (w *watcher) checkLimit() time.Duration { return max(checkExpiry, w.failover.After) }
+
 // repeat runs a check whenever it is due, in one session, which it replaces after an error.
 func (w *watcher) repeat(ctx context.Context, site policy.SiteID, do func(context.Context, policy.SiteID, replicaset.Session) error, due func() bool) {
-	limit := max(checkExpiry, w.failover.After)
+	limit := w.checkLimit()
 	for err := error(nil); ctx.Err() == nil; supervise.Sleep(ctx, checkInterval) {
-		dialing, cancel := context.WithTimeout(ctx, database.LoginLimit(limit, err))
+		dialing, cancel := context.WithTimeout(ctx, database.LoginLimit(w.checkLimit(), err))
 		var p replicaset.Session
 		p, err = w.connect(dialing, site)
 		cancel()
-		for next := max(limit, firstCheckLimit); err == nil; {
+		for first := true; err == nil; {
 			if due() {
-				asking, cancel := context.WithTimeout(ctx, next)
+				asking, cancel := context.WithTimeout(ctx, limit)
 				err = w.recordReply(site, do(asking, site, p))
+				limit = w.checkLimit()
+				if first && asking.Err() != nil {
+					limit = max(limit, firstCheckLimit)
+				}
+				first = false
 				cancel()
-				next = limit
 			}
 			if err == nil && !supervise.Sleep(ctx, checkInterval) {
 				err = ctx.Err()
@@ -278,17 +283,19 @@ func (w *watcher) redial(ctx context.Context, site policy.SiteID) {
 		if silent := w.silence(site); silent < checkInterval+after/8 || silent > after {
 			continue
 		}
-		if !w.redials.TryAcquire(1) {
+		leave, ok := w.redials.take()
+		if !ok {
 			continue
 		}
 		all.Go(ctx, func() {
-			defer w.redials.Release(1)
 			ctx, cancel := context.WithTimeout(ctx, after)
 			defer cancel()
-			if p, err := w.connect(ctx, site); err == nil {
-				p.Close()
+			p, err := w.connect(ctx, site)
+			if err != nil {
+				leave() // only a login counts until its place expires
+				return
 			}
-			<-ctx.Done() // it counts for the whole time
+			p.Close()
 		})
 	}
 }
@@ -305,6 +312,9 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 		return err
 	}
 	c.answered = time.Now()
+	if c.answered.Sub(c.asked) > w.checkLimit() { // the session is ready now, but this result is too old
+		return err
+	}
 	w.update(site, func(m *watched) {
 		// A rebuilt server is fenced, and an operator can change the identity of a primary that keeps its replica.
 		known := err == nil && (c.Role == database.Replica || !c.Writable || other.follows(c))

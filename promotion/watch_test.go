@@ -3,56 +3,104 @@ package promotion
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/databasetest"
 	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// peakOfRedials returns the most concurrent redials of a node after both members of some pairs have fallen silent.
-func peakOfRedials(pairs int, limit int64) (peak int) {
-	var mu sync.Mutex // guards open and peak
-	open := 0
-	count := func(change int) {
-		mu.Lock()
-		defer mu.Unlock()
-		open += change
-		peak = max(peak, open)
+// emptySession can only be closed.
+type emptySession struct{ replicaset.Session }
+
+func (emptySession) Close() {}
+
+// watcherOf returns a watcher whose connections all end with an error, which may be nil. It counts them.
+func watcherOf(err error, redials limit, count *atomic.Int32) *watcher {
+	connect := func(context.Context, *database.Config, database.Member) (replicaset.Session, error) {
+		count.Add(1)
+		return emptySession{}, err
 	}
-	hang := func(ctx context.Context, _ *database.Config, _ database.Member) (replicaset.Session, error) {
-		count(1)
-		defer count(-1)
-		<-ctx.Done()
-		return nil, &database.Error{Fault: database.Unreachable, Err: ctx.Err()}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	failover := &database.Failover{Pair: [2]policy.SiteID{cityA, cityB}, After: 2 * time.Second}
+	return newWatcher(Config{}, &pair{db: database.Config{Failover: failover}, host: replicaset.Host{Watch: connect}}, redials)
+}
+
+// countRedials returns the redials of a node in the 2 s after both members of some pairs have fallen silent.
+func countRedials(pairs int, err error, redials limit) int32 {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second+time.Millisecond)
 	defer cancel()
-	failover := &database.Failover{After: 2 * time.Second}
-	failover.Pair[0], failover.Pair[1] = "city-a", "city-b"
-	redials := semaphore.NewWeighted(limit)
+	var count atomic.Int32
 	var all sync.WaitGroup
 	for range pairs {
-		w := newWatcher(Config{}, &pair{db: database.Config{Failover: failover}, host: replicaset.Host{Watch: hang}}, redials)
-		for _, site := range failover.Pair {
+		w := watcherOf(err, redials, &count)
+		for _, site := range w.failover.Pair {
 			w.members[site].replied = time.Now()
 			all.Go(func() { w.redial(ctx, site) })
 		}
 	}
 	all.Wait()
-	return peak
+	return count.Load()
 }
 
-func TestRedialsAreLimitedOnlyForManyPairs(t *testing.T) {
+func TestOnlyLoginsOfManyPairsAreLimited(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		pairs   int
+		err     error
+		limited bool
+	}{
+		{"one pair", 1, nil, false},
+		{"many pairs", 20, nil, true},
+		{"many pairs whose servers are stopped", 20, databasetest.ErrUnreachable, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			found := countRedials(tt.pairs, tt.err, newLimits().redials)
+			all := countRedials(tt.pairs, tt.err, newLimit(1000, time.Second))
+			if limited := found < all/2; limited != tt.limited {
+				t.Errorf("%s: found %d of %d redials, expected a limit: %t", tt.name, found, all, tt.limited)
+			}
+		})
+	}
+}
+
+func TestReleasesThatHangStarveNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if found, unlimited := peakOfRedials(1, maxRedials), peakOfRedials(1, 1000); found != unlimited {
-			t.Errorf("one pair: found %d redials, expected all %d", found, unlimited)
+		o := owner{limits: newLimits()}
+		starts := func(verb verb) bool { return o.findsRoom(&attempt{action: action{Verb: verb}}) }
+		if !starts(toRelease) || !starts(toRelease) || starts(toRelease) {
+			t.Error("expected room for exactly two releases")
 		}
-		if found := peakOfRedials(20, maxRedials); found != maxRedials {
-			t.Errorf("20 pairs: found %d redials, expected %d", found, maxRedials)
+		if !starts(toClaim) || !starts(toFence) {
+			t.Error("expected that claims and fences have no limit")
+		}
+		time.Sleep(6 * time.Second)
+		if !starts(toRelease) {
+			t.Error("expected that the places have expired")
+		}
+	})
+}
+
+func TestSlowFirstCheckGetsMoreTimeOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var sessions atomic.Int32
+		var warm int32 // the session that has finished a check
+		check := func(ctx context.Context, _ policy.SiteID, _ replicaset.Session) error {
+			if warm != sessions.Load() && !supervise.Sleep(ctx, 3*time.Second) {
+				return ctx.Err()
+			}
+			warm = sessions.Load()
+			return nil
+		}
+		watcherOf(nil, newLimits().redials, &sessions).repeat(ctx, cityA, check, func() bool { return true })
+		if found := sessions.Load(); found != 2 {
+			t.Errorf("found %d sessions, expected one that is given up and one that lasts", found)
 		}
 	})
 }
