@@ -178,11 +178,8 @@ func (p *Prober) pollDisk(ctx context.Context, m *member, server *database.Serve
 		limited, cancel := context.WithTimeout(ctx, diskInterval)
 		full, err := server.DiskFull(limited)
 		cancel()
-		if err != nil { // without a result, the last finding stays
-			continue
-		}
 		p.mu.Lock()
-		m.noteDisk(full, time.Now())
+		m.noteDisk(full, err, time.Now())
 		p.mu.Unlock()
 	}
 }

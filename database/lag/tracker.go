@@ -46,6 +46,7 @@ type member struct {
 	stalled     bool      // see Member.Stalled
 	steady      time.Time // see Member.Steady
 	diskFull    time.Time // see Member.DiskFull
+	diskChecked time.Time // of the last result for diskFull
 	writers     writers   // also after it has become a replica
 	// Of a replica:
 	mode, lost   Mode      // lost is the mode before the primary stopped waiting
@@ -111,8 +112,20 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	}
 }
 
-// noteDisk records whether the disk of a primary is full.
-func (m *member) noteDisk(full bool, now time.Time) {
+// diskExpiry is the time after which a full disk is forgotten if the server rejects each check.
+const diskExpiry = time.Minute
+
+// noteDisk records the result of a check of the disk of a primary.
+func (m *member) noteDisk(full bool, err error, now time.Time) {
+	if err != nil {
+		fault := database.FaultOf(err)
+		rejected := fault == database.StatementFailed || fault == database.PrivilegeMissing
+		// One canceled query proves nothing, and a full disk can prevent new sessions.
+		if !rejected || now.Sub(m.diskChecked) < diskExpiry {
+			return
+		}
+	}
+	m.diskChecked = now
 	if !full {
 		m.diskFull = time.Time{}
 	} else if m.diskFull.IsZero() {

@@ -80,3 +80,24 @@ func TestFullDiskFailsWrites(t *testing.T) {
 		t.Errorf("found %+v and the alarms %+v, expected a full disk with a critical alarm", w, alarms)
 	}
 }
+
+func TestFullDiskOutlastsFailedChecks(t *testing.T) {
+	began := time.Now()
+	for _, tt := range []struct {
+		fault database.Fault
+		after time.Duration
+		full  bool
+	}{
+		{database.StatementFailed, diskInterval, true},
+		{database.Refused, time.Hour, true},
+		{database.StatementFailed, diskExpiry, false},
+		{database.PrivilegeMissing, diskExpiry, false},
+	} {
+		var m member
+		m.noteDisk(true, nil, began)
+		m.noteDisk(false, &database.Error{Fault: tt.fault, Err: errors.New("failed")}, began.Add(tt.after))
+		if full := !m.diskFull.IsZero(); full != tt.full {
+			t.Errorf("%s after %s: found a full disk: %t, expected %t", tt.fault, tt.after, full, tt.full)
+		}
+	}
+}
