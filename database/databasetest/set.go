@@ -333,7 +333,8 @@ func (c *Client) Rebuild(ctx context.Context, args []string) error {
 		return errors.New("interrupted")
 	}
 	kept := 0
-	if s.Engine.PromotesLate && len(args) == 2 && (m.Source != "" || !s.forgot(policy.SiteID(args[0]), primary.Log)) {
+	rewinds := s.Engine.PromotesLate && len(args) == 2 && !m.Foreign // pg_rewind refuses a server with another identity
+	if rewinds && (m.Source != "" || !s.forgot(policy.SiteID(args[0]), primary.Log)) {
 		kept = s.common(m.Log, primary.Log)
 	}
 	*m = Server{Log: slices.Concat(m.Log[:kept], primary.Log[kept:]), Source: source, Fenced: true, Boots: boots, Complete: time.Now(), branch: primary.branch}
