@@ -47,8 +47,19 @@ func (w *world) judgePair(primary policy.SiteID) {
 func (w *world) stated(x databasetest.Write) bool {
 	return slices.ContainsFunc(w.accepted, func(l policy.Loss) bool {
 		bounded := l.Known || l.Condition == policy.LossSourceFailed
-		return !x.At.Before(l.Since) && (!bounded || !x.At.After(l.Failed))
+		afterFailure := x.At.Truncate(time.Second).After(l.Failed) // a loss names the second of the failure
+		return !x.At.Before(l.Since) && (!bounded || !afterFailure)
 	})
+}
+
+func TestJudgeCountsOnlyTheStatedSeconds(t *testing.T) {
+	at := func(d time.Duration) time.Time { return time.Date(2026, 12, 17, 3, 0, 0, 0, time.UTC).Add(d) }
+	w := &world{accepted: []policy.Loss{policy.LossBetween("orders", at(2450*ms), at(2750*ms), 0)}}
+	for written, want := range map[time.Duration]bool{1999 * ms: false, 2500 * ms: true, 3000 * ms: false} {
+		if found := w.stated(databasetest.Write{At: at(written)}); found != want {
+			t.Errorf("write at %s: found that its loss is stated: %t, expected %t", written, found, want)
+		}
+	}
 }
 
 // await returns the newest record of a run as soon as it matches, or after five minutes.
