@@ -76,6 +76,7 @@ type watched struct {
 	err      error     // of the last check
 	replied  time.Time // last time
 	stranger bool      // another server answers at its address
+	met      time.Time // when that server first answered
 
 	unflushed    time.Time // start of the first flush that has failed since a success; zero if there is none
 	flushFailed  bool      // the last flush of this voter has ended with any error
@@ -316,8 +317,13 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 		return err
 	}
 	w.update(site, func(m *watched) {
-		// A rebuilt server is fenced, and an operator can change the identity of a primary that keeps its replica.
-		known := err == nil && (c.Role == database.Replica || !c.Writable || other.follows(c))
+		// An operator can change the identity of a primary that keeps its replica. An earlier check of that replica proves nothing.
+		keepsReplica := m.stranger && other.asked.After(m.met) && other.follows(c)
+		// A rebuilt server is fenced.
+		known := err == nil && (c.Role == database.Replica || !c.Writable || keepsReplica)
+		if !m.stranger {
+			m.met = c.answered
+		}
 		m.stranger = m.identity != "" && m.identity != c.pair.Identity && !known
 		if m.stranger {
 			err = errStranger
