@@ -121,6 +121,7 @@ func (r records) move(database, holder string) (m replicaset.Move) {
 			m.Run, m.Blocks = run.ID, m.Blocks || !run.promoted()
 			if run.holds() && !run.stuck(time.Now()) { // a stuck rollback may wait for a lost primary
 				hold(run.yields())
+				m.Chooses = m.Chooses || !run.Planned() || len(run.Restores) > 0
 			}
 		}
 	}

@@ -241,6 +241,27 @@ func TestJointSchedules(t *testing.T) {
 	}
 }
 
+// TestNightsThatOnceFailed repeats each night, because a seed does not replay exactly.
+func TestNightsThatOnceFailed(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest)
+	for name, seed := range map[string]int{
+		"an empty server is rebuilt":                             149632776,
+		"an empty server replaces a primary without its replica": 149633359,
+		"the source is reverted during the promotion":            149633985,
+		"a failover without a majority takes the replica":        149634335,
+		"a write is lost in the second of the failure":           149634891,
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range tier.Size(1, 20) {
+				n := randomJointNight(seed)
+				if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+					t.Fatal(w.report())
+				}
+			}
+		})
+	}
+}
+
 // TestJointRulesAreNeeded proves that the random nights find the removal of each rule. A night counts only if it passes with the rule.
 func TestJointRulesAreNeeded(t *testing.T) {
 	tier.Soak(t, time.Minute)

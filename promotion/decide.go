@@ -56,7 +56,11 @@ func (d *decision) add(what verb, site policy.SiteID) {
 // procedures and the register are safe in any order.
 func decide(v view) decision {
 	if v.recorded != "" && v.failover.Other(v.recorded) == "" {
-		return decision{primary: v.recorded, obstacles: []Obstacle{{Reason: OtherMetro, Site: v.recorded}}}
+		d := decision{primary: v.recorded, obstacles: []Obstacle{{Reason: OtherMetro, Site: v.recorded}}}
+		if v.refences && !v.own.Observe { // after the run, the guard fences each replaced member
+			v.fenceReverted(&d)
+		}
+		return d
 	}
 	d := decision{primary: v.primary()}
 	if d.primary == "" {
@@ -76,7 +80,7 @@ func decide(v view) decision {
 
 	switch {
 	case v.own.Observe:
-	case v.held && v.yields: // a snapshot ends the fence of the run, whose owner may be gone
+	case v.held && v.refences: // a snapshot ends the fence of the run, whose owner may be gone
 		v.fenceReverted(&d)
 	case !v.held:
 		v.fenceReverted(&d)
@@ -304,6 +308,9 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 			add(true, Setting, site, text)
 		}
 	}
+	// A failover without a majority has no hold, and may have given the replica a new primary.
+	followsAnother := r.is(database.Replica) && r.Follows != "" && p.address != "" && r.Follows != p.address
+	add(free && !v.held && followsAnother, Setting, replica, fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address))
 	add(v.promotions >= v.failover.MaxPerHour, TooOften, "", "")
 	return list
 }

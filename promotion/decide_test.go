@@ -82,8 +82,8 @@ func TestDecide(t *testing.T) {
 		{"voter of the primary's site gone", func(v *view) { delete(v.sightings, "a") }, "|"},
 		{"just thawed", func(v *view) { v.lose(cityA); v.awake = time.Second }, "|"},
 		{"held", func(v *view) { v.lose(cityA); v.held = true }, "| run"},
-		{"held by a switchover", func(v *view) { v.held, v.yields = true, true; v.stall(time.Minute) }, "| run"},
-		{"held by a switchover, primary down", func(v *view) { v.held, v.yields = true, true; v.lose(cityA) }, "claim city-b |"},
+		{"held by a switchover", func(v *view) { v.held, v.yields, v.refences = true, true, true; v.stall(time.Minute) }, "| run"},
+		{"held by a switchover, primary down", func(v *view) { v.held, v.yields, v.refences = true, true, true; v.lose(cityA) }, "claim city-b |"},
 		{"observe", func(v *view) { v.stall(time.Minute); v.own.Observe = true }, "| observe"},
 		{"other metro", func(v *view) { v.lose(cityA); v.recorded = remote }, "| other-metro"},
 		{"too often", func(v *view) { v.lose(cityA); v.promotions = 3 }, "| max-per-hour"},
@@ -165,11 +165,11 @@ func TestDecide(t *testing.T) {
 		}, "claim city-b | runs-alone"},
 		{"pending promotion during a switchover", func(v *view) {
 			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
-			v.held, v.yields = true, true
+			v.held, v.yields, v.refences = true, true, true
 		}, "claim city-b | runs-alone"},
 		{"promotion of a switchover", func(v *view) {
 			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
-			v.held, v.yields, v.recorded = true, true, cityB
+			v.held, v.yields, v.refences, v.recorded = true, true, true, cityB
 		}, "| run runs-alone"},
 		{"primary went back beside the claim of its replica", func(v *view) {
 			v.register = register.Register{State: register.Claimed, Site: cityB, Pending: true}
@@ -177,12 +177,24 @@ func TestDecide(t *testing.T) {
 			v.lose(cityB)
 		}, "fence city-a record city-a | runs-alone replica-down"},
 		{"primary went back during a switchover", func(v *view) {
-			v.held, v.yields = true, true
+			v.held, v.yields, v.refences = true, true, true
 			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
 		}, "fence city-a | run"},
+		{"primary went back during the promotion in another metro", func(v *view) {
+			v.held, v.refences, v.recorded = true, true, remote
+			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
+		}, "fence city-a | other-metro"},
+		{"primary went back during a restore", func(v *view) {
+			v.held = true
+			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
+		}, "| run"},
+		{"primary down, replica follows another server", func(v *view) {
+			v.edit(cityB, func(m *memberView) { m.Follows = "remote" })
+			v.lose(cityA)
+		}, "| setting"},
 		{"unreported successor, fenced by a switchover", func(v *view) {
 			v.claimFor(cityB)
-			v.held, v.yields = true, true
+			v.held, v.yields, v.refences = true, true, true
 			v.edit(cityB, func(m *memberView) { m.served, m.ReadOnly, m.Open = true, true, false })
 		}, "| run runs-alone"},
 		{"hold of an unknown run", func(v *view) { v.held, v.yields, v.unknownRun = true, true, "p-7f3a"; v.stall(time.Minute) }, "| unknown-run"},

@@ -126,6 +126,7 @@ func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	f.yields, f.unknownRun = err == nil && record.Move.Yields, record.Move.Unknown
+	f.refences = err == nil && record.Move.FencesReverted()
 	f.sameData = record.Run == "" || record.Move.WithinPair
 	f.reverted, f.diverged, f.promoted = record.Reverted, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
@@ -325,6 +326,8 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		}
 		return err
 	case toFence:
+		// The owner of a run can have the lock, and lack the quorum to repeat its fence.
+		with.endHolder = v.held && v.own.Leader
 		fenced, err := o.pair.fence(ctx, a.Site, with)
 		if fenced {
 			o.watcher.update(a.Site, func(m *watched) { m.fencedHere = time.Now() })

@@ -49,7 +49,7 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 		return record, errOutdated
 	}
 	fencesReverted := a.Verb == toFence && v.revert(a.Site) != nil
-	overrules := record.Move.Yields && (d.rescues || fencesReverted)
+	overrules := record.Move.Yields && d.rescues || record.Move.FencesReverted() && fencesReverted
 	if record.Held(&o.db) && !overrules {
 		return record, errOutdated
 	}

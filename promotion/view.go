@@ -36,6 +36,7 @@ type view struct {
 type facts struct {
 	held       bool               // by a run of a plan
 	yields     bool               // that run gives way if the primary is down
+	refences   bool               // that run lets voters fence a primary whose position went back
 	unknownRun string             // that has the hold, and of which this node has no record; "" if there is none
 	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
 	replaced   []policy.SiteID    // whose members do not follow it yet

@@ -104,6 +104,8 @@ type Move struct {
 	Holds  bool   // automatic claims are forbidden
 	// Yields reports that the runs which hold it give way to a promotion in the pair if the primary is down.
 	Yields bool
+	// Chooses reports that a run which holds it may choose older data on purpose: a failover or a restore.
+	Chooses bool
 	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
 	Unknown string
 	Keeps   []policy.SiteID // former primaries whose data must not be replaced yet
@@ -125,6 +127,9 @@ type Record struct {
 func (r Record) Held(db *database.Config) bool {
 	return r.Move.Holds || r.Unclaimed && db.Paired(r.Site)
 }
+
+// FencesReverted reports whether the runs let voters fence a primary whose position went back.
+func (m Move) FencesReverted() bool { return m.Yields || m.Holds && !m.Chooses }
 
 // Cluster has the functions of the node that the members need. All of them may be called concurrently.
 type Cluster struct {
