@@ -94,7 +94,7 @@ func transcript(t *testing.T, script string) string {
 			}
 			now = now.Add(passed)
 		} else if word == "switchover" || word == "failover" {
-			run := Run{ID: "p-1", Request: Request{Plan: "p", Kind: Kind(word)}, From: []policy.SiteID{"city-a"}, To: "remote", Sequence: moveSequence, State: Running, Step: StepCheck, Started: now}
+			run := Run{ID: "p-1", Owner: "edge-r1", Request: Request{Plan: "p", Kind: Kind(word)}, From: []policy.SiteID{"city-a"}, To: "remote", Sequence: moveSequence, State: Running, Step: StepCheck, Started: now}
 			m = newMachine(run, Plan{RollbackAfter: 5 * time.Minute, Timeout: 5 * time.Minute})
 		} else if !execute(m, word, text, now) {
 			t.Fatalf("unknown command %q", line)
