@@ -122,6 +122,25 @@ histories:
 	}
 }
 
+// TestFailoverWithoutAHold cuts the owner off from all voters before its fence, and then holds it up or ends it.
+func TestFailoverWithoutAHold(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest)
+	cut := fault{call: "store run", number: 4, effect: "cut", length: 25 * time.Second}
+	for _, engine := range database.Engines() {
+		for _, call := range []string{"promote", "open", "reverse"} {
+			for _, effect := range []string{"freeze", "crash"} {
+				h := history{engine: engine, request: failoverToRemote, faults: []fault{cut, {call: call, number: 1, effect: effect, length: 12 * time.Second}}}
+				for range tier.Size(1, 20) {
+					if w := h.play(t, ""); len(w.violations) > 0 {
+						t.Errorf("%s before %s: %s", effect, call, w.report())
+						break
+					}
+				}
+			}
+		}
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

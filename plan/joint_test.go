@@ -250,6 +250,9 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the source is reverted during the promotion":            149633985,
 		"a failover without a majority takes the replica":        149634335,
 		"a write is lost in the second of the failure":           149634891,
+		"voters lack the record of a failover to remote":         149638606,
+		"voters lack the record of a failover within the pair":   149700612,
+		"no record of the first owner has spread":                149638311,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range tier.Size(1, 20) {

@@ -31,6 +31,8 @@ type options struct {
 	// permitted is called with the lock, and may be nil. A run takes the hold before its fence, and stores its record on all
 	// nodes before it checks the members for the last time. So either this finds them, or the run finds that it has lost the lock.
 	permitted func(context.Context) error
+	// mayLift is called with the lock just before the fence of a primary is lifted; may be nil.
+	mayLift func(context.Context) error
 	// committed is called when the register names the member, before the member is changed; may be nil.
 	committed func()
 }
@@ -169,6 +171,12 @@ func (t *task) stopWaiting(ctx context.Context) error {
 func (t *task) open(ctx context.Context) error {
 	if !t.closed {
 		return nil
+	}
+	liftsFence := !t.promotes // nothing delays the replacement of a primary
+	if liftsFence && t.options.mayLift != nil {
+		if err := t.options.mayLift(ctx); err != nil {
+			return err
+		}
 	}
 	return t.primary.Open(ctx)
 }

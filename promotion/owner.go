@@ -317,7 +317,10 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 	if err != nil {
 		return err
 	}
-	with := options{permitted: func(ctx context.Context) error { return o.permit(ctx, a, v, d) }}
+	with := options{
+		permitted: func(ctx context.Context) error { return o.permit(ctx, a, v, d) },
+		mayLift:   func(ctx context.Context) error { return o.mayLiftFence(ctx, a.Site, v) },
+	}
 	switch a.Verb {
 	case toRelease:
 		err := o.pair.release(ctx, a.Site, with)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -25,7 +26,9 @@ func (o *owner) permit(ctx context.Context, a action, v view, d decision) error 
 	case a.Verb == toFence:
 	case d.cause != "", d.rescues: // the hold never delays the replacement of a primary
 	case a.Verb == toOpen && !v.own.Leader:
-		err = o.mayLiftOwnFence(ctx, a.Site)
+		if o.watcher.member(a.Site).fencedHere.IsZero() { // it may be the fence of a run
+			err = replicaset.ErrNoMajority
+		}
 	default: // the record of a run can be missing, but it has written the hold before its fence
 		err = o.cluster.Members.RefreshHold(ctx, o.db.Name)
 	}
@@ -56,27 +59,42 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 	return record, nil
 }
 
-// outsideLimit is the time for which a voter without a majority waits for the other members.
-const outsideLimit = time.Second
+// rivalLimit is the time for which a voter waits for the other members before it lifts a fence.
+const rivalLimit = time.Second
 
-// mayLiftOwnFence returns an error unless this voter has fenced a primary itself. A run may have relied
-// on that fence, so no member that this voter reaches may accept writes.
-func (o *owner) mayLiftOwnFence(ctx context.Context, site policy.SiteID) error {
-	if o.watcher.member(site).fencedHere.IsZero() {
-		return replicaset.ErrNoMajority
+// mayLiftFence returns an error if another member may have replaced a fenced primary. A failover without
+// a majority has no hold, and only a missing voter may have its record. The servers show its effect.
+func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view) error {
+	if v.unmoved(site) {
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, outsideLimit)
+	ctx, cancel := context.WithTimeout(ctx, rivalLimit)
 	defer cancel()
 	others := o.db.SitesBesides(site)
-	writers := make([]error, len(others))
+	rivals := make([]error, len(others))
 	var asking supervise.WaitGroup // at the same time, because a silent member would use up the limit
 	for i, other := range others {
+		if o.db.Paired(other) && !v.own.Members[other].Known {
+			continue // the checks have just found no answer
+		}
 		asking.Go(ctx, func() {
-			if c := o.cluster.Members.Condition(ctx, &o.db, other); c.Role == database.Primary && c.Writable {
-				writers[i] = fmt.Errorf("%s accepts writes", other)
+			if v.rival(other, o.cluster.Members.Condition(ctx, &o.db, other)) {
+				rivals[i] = fmt.Errorf("%s stays fenced, because %s is a primary too", site, other)
 			}
 		})
 	}
 	asking.Wait()
-	return errors.Join(writers...)
+	return errors.Join(rivals...)
+}
+
+// rival reports whether a member besides the primary acknowledges commits, or is about to be opened.
+func (v view) rival(site policy.SiteID, c database.Condition) bool {
+	switch {
+	case c.Role != database.Primary:
+		return false
+	case v.failover.Other(site) != "": // a former primary that waits acknowledges nothing
+		return c.Writable && c.Required == 0
+	}
+	awaitsRebuild := slices.Contains(v.replaced, site) || slices.Contains(v.rebuilding, site)
+	return c.Writable || !awaitsRebuild
 }

@@ -179,9 +179,12 @@ func (v view) unreported(site policy.SiteID) bool {
 		return false
 	case v.released != "":
 		return v.released != site
+	case v.recorded != "": // this voter has started after the claim
+		return true
 	}
-	// This voter has started after the claim.
-	return v.recorded != "" || v.members[v.failover.Other(site)].is(database.Primary)
+	// A primary that voters have replaced still waits. If it does not, an operator may have promoted it since the claim.
+	other := v.members[v.failover.Other(site)]
+	return other.is(database.Primary) && (other.pair.Waits || other.fenced())
 }
 
 // ranAlone reports whether a member may have acknowledged commits alone, although the register is free.
