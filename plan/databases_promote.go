@@ -191,8 +191,11 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 		r.repoint(ctx, s)
 	}
 	// Storing takes time, the restart of a server can end its fence, and a write may have passed it.
-	if err := r.confirmFence(ctx, m); err != nil {
-		return err
+	if c := r.checkFenced(ctx); !c.Met {
+		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
+	}
+	if m.Err != nil {
+		return m.Err
 	}
 	if _, reason := r.behind(s); reason != "" {
 		return errors.Join(errors.New(reason), r.breakCycle(ctx, s))
@@ -209,21 +212,7 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if err := prepare(ctx); err != nil {
 		return err
 	}
-	// A failover may lack its hold. The voters then lift its fence, until they see that the target is a primary.
-	if !r.run.Planned() && s.Failover != nil && !s.paired() {
-		if err := r.confirmFence(ctx, m); err != nil {
-			return err
-		}
-	}
 	return m.Session.Open(ctx)
-}
-
-// confirmFence returns an error unless the target is reachable, and no other member accepts writes. It repeats a fence that has ended.
-func (r *databases) confirmFence(ctx context.Context, target *member) error {
-	if c := r.checkFenced(ctx); !c.Met {
-		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
-	}
-	return target.Err
 }
 
 // repoint makes the other replicas follow the target. The step protect repeats a failed attempt.

@@ -107,8 +107,8 @@ func (m *Machine) lastStep() int {
 // reverted, because their conditions may have changed. After the step redirect, that could undo an
 // automatic failover.
 func (m *Machine) TakeOver(node policy.NodeID) {
-	if node != m.Owner { // that owner may have begun its first term, and sent no record of it
-		m.Term = max(m.Term, 1)
+	if node != m.Owner {
+		m.Term = m.ownersTerm()
 	}
 	m.Owner, m.Term, m.Version = node, m.Term+1, 0
 	first := 1 // the first step changes nothing

@@ -125,7 +125,7 @@ func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all 
 				}
 			}
 			run.Replaces = append(run.Replaces, other.ID)
-			other.Term, other.Version = other.Term+1, 0
+			other.Term, other.Version = other.ownersTerm()+1, 0
 			other.State, other.Problem, other.Ended, other.LowTTL = Replaced, "replaced by "+run.ID, run.Started, false
 			if err := storeRecord(ctx, r.cluster, policy.KindRun, other.ID, other, other.rank(), q.Author, q.Reason, false); err != nil {
 				return run, err

@@ -264,6 +264,9 @@ func (r *Run) OutageParts() string {
 // while it could not send its records to other nodes.
 func (r *Run) mayBeFenced() bool { return !r.Blocked.IsZero() || r.Term > 1 }
 
+// ownersTerm returns the term that another node must exceed. The first owner may have begun, and sent no record of that.
+func (r *Run) ownersTerm() uint32 { return max(r.Term, 1) }
+
 // rank orders the records of a run.
 func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 

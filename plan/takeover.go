@@ -101,7 +101,7 @@ func (c Config) standIn(status policy.Status, run *Run) policy.NodeID {
 // the first records of the last owner may not have arrived.
 func (m *Machine) RollBackAt(node policy.NodeID, now time.Time) {
 	reason := fmt.Sprintf("%s is unreachable, and no other node at %s could continue the run within %s", m.Owner, m.To, m.rollbackAfter)
-	m.Owner, m.Term, m.Version = node, m.Term+2, 0
+	m.Owner, m.Term, m.Version = node, m.ownersTerm()+2, 0
 	if m.State == RollingBack {
 		reason = m.Problem
 	}
