@@ -30,7 +30,9 @@ type history struct {
 	applied database.Position // the highest that it had as a replica, under the current register
 	lacks   bool              // it is a replica that has less now
 
-	// suspected is set if it has changed its role, and has less than before. Only the register tells whether it was reverted.
+	inherited database.Position // that it had applied before its promotion; nil if it is a replica, or this voter has missed that
+
+	// suspected is set if the roles have changed, and it has less than before. Only the register tells whether it was reverted.
 	suspected *replicaset.Revert
 
 	identity       string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
@@ -43,21 +45,36 @@ type history struct {
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks = nil, false
 	h.served = h.served || c.Open
+	if before.Role == database.Replica {
+		h.inherited = before.Applied
+	}
 	h.errant, h.searched, h.wroteAsReplica = "", "", false
 	if !c.fenced() { // a rebuild by hand also ends as a primary with less
 		h.suspectRevert(site, c.Written, before.Applied)
 	}
-	restarted := c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
 	switch {
 	case h.revert != nil:
 	case h.durable != nil && database.WentBack(c.Written, h.durable):
 		h.wentBack(site, h.durable, c.Written)
-	case h.durable != nil && restarted && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
+	case h.durable != nil && c.resumedSince(before) && database.WentBack(c.pair.Resumed, h.durable): // it has already written past it
 		h.wentBack(site, h.durable, c.pair.Resumed)
 	default:
 		h.advance(c, before, replica)
 	}
 	h.noteEffects(c, replica)
+}
+
+// resumedSince reports whether a primary has started since an earlier check, and tells with which log.
+func (c check) resumedSince(before check) bool {
+	return c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
+}
+
+// compareWithSuccessor suspects a former primary that returns with less log than it had passed on. Its last
+// commits before a failure are in none of its checks.
+func (h *history) compareWithSuccessor(site policy.SiteID, c, before check, inherited database.Position) {
+	if before.Role == database.Primary && c.resumedSince(before) {
+		h.suspectRevert(site, c.pair.Resumed, inherited)
+	}
 }
 
 // advance raises the durable position of a primary.
@@ -106,7 +123,7 @@ func (h *history) noteEffects(c, replica check) {
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c, before check) {
-	h.served = false
+	h.served, h.inherited = false, nil
 	if before.Role == database.Primary {
 		h.suspectRevert(site, c.Received, before.Written)
 	}

@@ -321,6 +321,9 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 		keepsReplica := m.stranger && other.asked.After(m.met) && other.follows(c)
 		// A rebuilt server is fenced.
 		known := err == nil && (c.Role == database.Replica || !c.Writable || keepsReplica)
+		if err == nil && keepsReplica {
+			m.identity = c.pair.Identity
+		}
 		if !m.stranger {
 			m.met = c.answered
 		}
@@ -347,6 +350,7 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	switch c.Role {
 	case database.Primary:
 		m.followPrimary(site, c, before, other)
+		m.compareWithSuccessor(site, c, before, replica.inherited)
 	case database.Replica:
 		m.followReplica(site, c, before)
 	}

@@ -72,7 +72,8 @@ func TestReleasesThatHangStarveNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := owner{limits: newLimits()}
 		starts := func(verb verb) bool { return o.findsRoom(&attempt{action: action{Verb: verb}}) }
-		if !starts(toRelease) || !starts(toRelease) || starts(toRelease) {
+		first, second, third := starts(toRelease), starts(toRelease), starts(toRelease)
+		if !first || !second || third {
 			t.Error("expected room for exactly two releases")
 		}
 		if !starts(toClaim) || !starts(toFence) {
@@ -103,4 +104,26 @@ func TestSlowFirstCheckGetsMoreTimeOnce(t *testing.T) {
 			t.Errorf("found %d sessions, expected one that is given up and one that lasts", found)
 		}
 	})
+}
+
+// TestFormerPrimaryIsComparedWithItsSuccessor loses a commit that no check of the primary has shown.
+func TestFormerPrimaryIsComparedWithItsSuccessor(t *testing.T) {
+	at := func(lsn uint64) database.Position { return database.WAL{Timeline: 1, LSN: lsn} }
+	primary := func(boot string, resumed, written uint64) (c check) {
+		c.Role, c.Written, c.pair.Boot, c.pair.Resumed = database.Primary, at(written), boot, at(resumed)
+		return c
+	}
+	var replica check
+	replica.Role, replica.Received, replica.Applied = database.Replica, at(900), at(900)
+
+	for resumed, want := range map[uint64]bool{800: true, 900: false} {
+		w := watcherOf(nil, newLimits().redials, new(atomic.Int32))
+		w.record(cityA, primary("first", 100, 800), check{})
+		w.record(cityB, replica, check{})
+		w.record(cityB, primary("first", 900, 950), check{})
+		w.record(cityA, primary("second", resumed, 1000), check{})
+		if found := w.member(cityA).suspected != nil; found != want {
+			t.Errorf("after a start at %d: found a suspicion: %t, expected %t", resumed, found, want)
+		}
+	}
 }
