@@ -128,9 +128,10 @@ func TestFailoverWithoutAHold(t *testing.T) {
 	cut := fault{call: "store run", number: 4, effect: "cut", length: 25 * time.Second}
 	for _, engine := range database.Engines() {
 		for _, call := range []string{"promote", "open", "reverse"} {
-			for _, effect := range []string{"freeze", "crash"} {
-				h := history{engine: engine, request: failoverToRemote, faults: []fault{cut, {call: call, number: 1, effect: effect, length: 12 * time.Second}}}
-				for range tier.Size(1, 20) {
+			for _, effect := range []string{"slow", "freeze", "crash"} {
+				for i := range tier.Size(1, 10) {
+					delay := fault{call: call, number: 1, effect: effect, length: time.Duration(4+i) * time.Second}
+					h := history{engine: engine, request: failoverToRemote, faults: []fault{cut, delay}}
 					if w := h.play(t, ""); len(w.violations) > 0 {
 						t.Errorf("%s before %s: %s", effect, call, w.report())
 						break

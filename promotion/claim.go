@@ -172,8 +172,7 @@ func (t *task) open(ctx context.Context) error {
 	if !t.closed {
 		return nil
 	}
-	liftsFence := !t.promotes // nothing delays the replacement of a primary
-	if liftsFence && t.options.mayLift != nil {
+	if t.options.mayLift != nil {
 		if err := t.options.mayLift(ctx); err != nil {
 			return err
 		}

@@ -138,7 +138,7 @@ func (v view) changeRoles(d *decision) {
 			d.add(toClaim, replica)
 		}
 	case p.is(database.Replica): // an owner has not finished its promotion
-		if v.claimed(d.primary) && !v.lacks(d.primary) {
+		if v.claimed(d.primary) && !v.lacks(d.primary) && !v.repointed(d.primary) {
 			d.add(toClaim, d.primary)
 		}
 	case p.is(database.Primary):
@@ -309,8 +309,7 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 		}
 	}
 	// A failover without a majority has no hold, and may have given the replica a new primary.
-	followsAnother := r.is(database.Replica) && r.Follows != "" && p.address != "" && r.Follows != p.address
-	add(free && !v.held && followsAnother, Setting, replica, fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address))
+	add(free && !v.held && v.repointed(replica), Setting, replica, fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address))
 	add(v.promotions >= v.failover.MaxPerHour, TooOften, "", "")
 	return list
 }
@@ -335,6 +334,10 @@ func errorText(err error) string {
 // urgent reports whether a claim may end the session that has the lock.
 func (v view) urgent(d decision) bool {
 	p := v.members[d.primary]
+	// A failover without a majority has no hold. Only its lock protects its fence, and that ends by itself if its owner is gone.
+	if p.fenced() && v.mayHaveMoved(d) {
+		return false
+	}
 	blocked := d.cause != "" || p.pair.Waits && !p.confirmed
 	holderMayBeGone := len(v.sightings) < len(v.voters)
 	return blocked || holderMayBeGone

@@ -319,7 +319,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 	}
 	with := options{
 		permitted: func(ctx context.Context) error { return o.permit(ctx, a, v, d) },
-		mayLift:   func(ctx context.Context) error { return o.mayLiftFence(ctx, a.Site, v) },
+		mayLift:   func(ctx context.Context) error { return o.mayLiftFence(ctx, a.Site, v, d) },
 	}
 	switch a.Verb {
 	case toRelease:

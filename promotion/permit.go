@@ -59,42 +59,49 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 	return record, nil
 }
 
-// rivalLimit is the time for which a voter waits for the other members before it lifts a fence.
-const rivalLimit = time.Second
+// askLimit is the time for which a voter waits for the other members before it lifts a fence.
+const askLimit = time.Second
 
 // mayLiftFence returns an error if another member may have replaced a fenced primary. A failover without
 // a majority has no hold, and only a missing voter may have its record. The servers show its effect.
-func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view) error {
-	if v.unmoved(site) {
+func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view, d decision) error {
+	if !v.mayHaveMoved(d) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, rivalLimit)
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	others := o.db.SitesBesides(site)
-	rivals := make([]error, len(others))
+	signs := make([]error, len(others))
 	var asking supervise.WaitGroup // at the same time, because a silent member would use up the limit
 	for i, other := range others {
 		if o.db.Paired(other) && !v.own.Members[other].Known {
 			continue // the checks have just found no answer
 		}
 		asking.Go(ctx, func() {
-			if v.rival(other, o.cluster.Members.Condition(ctx, &o.db, other)) {
-				rivals[i] = fmt.Errorf("%s stays fenced, because %s is a primary too", site, other)
+			if sign := v.signOfMove(o.db.Member(other), o.cluster.Members.Condition(ctx, &o.db, other)); sign != "" {
+				signs[i] = fmt.Errorf("%s stays fenced until all voters answer, because %s %s", site, other, sign)
 			}
 		})
 	}
 	asking.Wait()
-	return errors.Join(rivals...)
+	return errors.Join(signs...)
 }
 
-// rival reports whether a member besides the primary acknowledges commits, or is about to be opened.
-func (v view) rival(site policy.SiteID, c database.Condition) bool {
+// signOfMove describes the effect that a failover may have had on a member besides the primary, or returns "".
+func (v view) signOfMove(m database.Member, c database.Condition) string {
+	paired := v.failover.Other(m.Site) != ""
+	leftBehind := m.RestoreOnly || slices.Contains(v.replaced, m.Site) || slices.Contains(v.rebuilding, m.Site)
 	switch {
+	case paired && !leftBehind && v.followsOutsider(m.Site, c): // a run can repoint replicas before it promotes
+		return "follows " + c.Follows
 	case c.Role != database.Primary:
-		return false
-	case v.failover.Other(site) != "": // a former primary that waits acknowledges nothing
-		return c.Writable && c.Required == 0
+		return ""
+	case paired && c.Required > 0: // it acknowledges nothing
+		return ""
+	case c.Writable:
+		return "accepts writes"
+	case !leftBehind: // a run may be about to open it
+		return "is a primary too"
 	}
-	awaitsRebuild := slices.Contains(v.replaced, site) || slices.Contains(v.rebuilding, site)
-	return c.Writable || !awaitsRebuild
+	return ""
 }

@@ -221,6 +221,24 @@ func (v view) unmoved(primary policy.SiteID) bool {
 	return v.register.Site == primary && !slices.ContainsFunc(v.voters, doubts)
 }
 
+// mayHaveMoved reports whether the fence of the primary may be that of a failover whose record only a missing voter has.
+func (v view) mayHaveMoved(d decision) bool {
+	replacesPrimary := d.cause != "" || d.rescues // no doubt may delay that
+	return !replacesPrimary && !v.unmoved(d.primary)
+}
+
+// repointed reports whether a member of the pair is the replica of a server outside it.
+func (v view) repointed(site policy.SiteID) bool {
+	m := v.members[site]
+	return m.current && v.followsOutsider(site, m.Condition)
+}
+
+// followsOutsider is repointed for a given condition of the member.
+func (v view) followsOutsider(site policy.SiteID, c database.Condition) bool {
+	partner := v.members[v.failover.Other(site)].address
+	return c.Role == database.Replica && c.Follows != "" && partner != "" && c.Follows != partner
+}
+
 // stalled reports whether the commits of a primary have waited for longer than a claim takes.
 func (v view) stalled(primary policy.SiteID) bool {
 	p := v.members[primary]

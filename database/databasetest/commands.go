@@ -23,6 +23,9 @@ func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
 		if s.set.Engine.PromotesLate {
 			c.Name = string(s.site)
 		}
+		if s.set.Engine.PromotesLate && c.Stopped != "" { // PostgreSQL names its source only while it streams
+			c.Follows = ""
+		}
 		return c
 	})
 }
