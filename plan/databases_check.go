@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -226,22 +227,37 @@ func (r *databases) newestLag(name string) lag.Status {
 // loss returns the changes that an unplanned run to the site of a member loses.
 func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.Database.Name]
-	if last.Differs(m.Site) && m.Database.Failover != nil { // no position tells the loss
+	if m.Database.Failover != nil && (last.Differs(m.Site) || r.followsFormerPrimary(m)) { // no position tells the loss
 		others := slices.DeleteFunc(slices.Clone(m.Database.Failover.Pair[:]), func(s policy.SiteID) bool { return s == m.Site })
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: others}
 	}
 	run, err := all.find(last.Run)
-	if !last.Since.IsZero() && m.replaced(all) {
+	measured := r.newestLag(m.Database.Name).Loss(string(m.Site), time.Now())
+	// Until a replica follows the promoted member, its lag may be that behind the former primary.
+	missedPromotion := slices.Contains(last.Replaced, m.Site) && !m.Database.Paired(m.Site) && measured.Since.After(last.Since)
+	if !last.Since.IsZero() && (m.replaced(all) || missedPromotion) {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
 	}
 	if err != nil || !m.replaced(all) {
-		return r.withoutBound(r.newestLag(m.Database.Name).Loss(string(m.Site), time.Now()))
+		return r.withoutBound(measured)
 	}
 	loss := policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
 	if run.Moved.IsZero() {
 		loss.Condition = policy.LossPromoted
 	}
 	return loss
+}
+
+// followsFormerPrimary reports whether a replica follows one primary of a pair, while the register lets the other
+// member run alone. The record of that promotion may not have left its site.
+func (r *databases) followsFormerPrimary(m *member) bool {
+	now := r.cluster.Members.Get(m.Database.Name)
+	if now.State != register.Claimed || !m.Database.Paired(now.Site) || now.Site == m.Site {
+		return false
+	}
+	s := r.sets[slices.IndexFunc(r.sets, func(s replicaSet) bool { return s.Name == m.Database.Name })]
+	former := s.at(s.Failover.Other(now.Site))
+	return former.Is(database.Primary) && m.follows(former) && !s.at(now.Site).Is(database.Replica)
 }
 
 // tolerable reports whether a confirmation is enough for the loss of a database. Otherwise, the rule

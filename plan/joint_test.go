@@ -253,6 +253,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"voters lack the record of a failover to remote":         149638606,
 		"voters lack the record of a failover within the pair":   149700612,
 		"no record of the first owner has spread":                149638311,
+		"the target follows a former primary":                    201000960,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range tier.Size(1, 20) {
