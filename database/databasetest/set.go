@@ -328,8 +328,10 @@ func (c *Client) Rebuild(ctx context.Context, args []string) error {
 	s, source := c.Set, policy.SiteID(args[len(args)-1])
 	m, primary := s.Servers[policy.SiteID(args[0])], s.Servers[source]
 	m.ShutDown(time.Now().Add(5 * time.Minute))
-	boots := m.Boots
-	if !c.Pause(ctx, RebuildTime) || m.Boots != boots || !primary.Up() {
+	boots, sourceBoots := m.Boots, primary.Boots
+	ended := c.Pause(ctx, RebuildTime)
+	disconnected := primary.Boots != sourceBoots || !primary.Up() // a copy is one session at its source
+	if !ended || m.Boots != boots || disconnected {
 		return errors.New("interrupted")
 	}
 	kept := 0
