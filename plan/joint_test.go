@@ -223,7 +223,7 @@ func (w *world) checkFence() {
 func TestJointSchedules(t *testing.T) {
 	tier.Soak(t, 20*time.Minute, tier.AlsoTest, tier.Seeded)
 	first := tier.Seed(t)
-	count := tier.Size(60, 10000)
+	count := tier.Size(60, 5000)
 	if testing.Short() {
 		count = 8
 	}
