@@ -276,6 +276,11 @@ func (m *Machine) keepFindings(c Condition) {
 // reject ends a run whose first step has found obstacles. After a takeover, they can be the effect of
 // an earlier owner that could not send its records. Its changes must then be undone, or completed.
 func (m *Machine) reject(reason string, now time.Time) {
+	// A failover needs no quorum, so that owner may even have opened the target. Only an operator can rule that out.
+	if !m.Planned() && m.mayBeFenced() && m.Promoting.IsZero() {
+		m.State, m.Problem = Paused, reason
+		return
+	}
 	m.rollBack(reason, now)
 	if !m.mayBeFenced() {
 		m.end(Rejected, reason, now)

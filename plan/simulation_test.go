@@ -480,6 +480,13 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
+// TestIsolatedFailoverIsNotRolledBack lets a node at the source take over a failover that its isolated target has completed.
+func TestIsolatedFailoverIsNotRolledBack(t *testing.T) {
+	if w := simulate(t, randomSchedule(218841785), nil, thereAndBack); len(w.violations) > 0 {
+		t.Error(w.report())
+	}
+}
+
 // TestProtectionsAreNeeded proves that the random schedules find the removal of each protection.
 func TestProtectionsAreNeeded(t *testing.T) {
 	if testing.Short() {
