@@ -227,7 +227,7 @@ func (r *databases) newestLag(name string) lag.Status {
 // loss returns the changes that an unplanned run to the site of a member loses.
 func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.Database.Name]
-	if m.Database.Failover != nil && (last.Differs(m.Site) || r.followsFormerPrimary(m)) { // no position tells the loss
+	if last.Differs(m.Site) && m.Database.Failover != nil { // no position tells the loss
 		others := slices.DeleteFunc(slices.Clone(m.Database.Failover.Pair[:]), func(s policy.SiteID) bool { return s == m.Site })
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: others}
 	}
@@ -237,6 +237,9 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	missedPromotion := slices.Contains(last.Replaced, m.Site) && !m.Database.Paired(m.Site) && measured.Since.After(last.Since)
 	if !last.Since.IsZero() && (m.replaced(all) || missedPromotion) {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
+	}
+	if r.followsFormerPrimary(m) { // its lag behind the real primary is unknown
+		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured}
 	}
 	if err != nil || !m.replaced(all) {
 		return r.withoutBound(measured)
