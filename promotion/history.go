@@ -72,7 +72,11 @@ func (c check) resumedSince(before check) bool {
 // compareWithSuccessor suspects a former primary that returns with less log than it had passed on. Its last
 // commits before a failure are in none of its checks.
 func (h *history) compareWithSuccessor(site policy.SiteID, c, before check, inherited database.Position) {
-	if before.Role == database.Primary && c.resumedSince(before) {
+	returned := before.Role == database.Primary && c.resumedSince(before)
+	if !returned || inherited == nil {
+		return
+	}
+	if !database.Forked(c.pair.Resumed, inherited) { // otherwise, the successor has followed another primary since
 		h.suspectRevert(site, c.pair.Resumed, inherited)
 	}
 }

@@ -113,17 +113,24 @@ func TestFormerPrimaryIsComparedWithItsSuccessor(t *testing.T) {
 		c.Role, c.Written, c.pair.Boot, c.pair.Resumed = database.Primary, at(written), boot, at(resumed)
 		return c
 	}
-	var replica check
-	replica.Role, replica.Received, replica.Applied = database.Replica, at(900), at(900)
-
-	for resumed, want := range map[uint64]bool{800: true, 900: false} {
+	for _, tt := range []struct {
+		passedOn database.WAL
+		resumed  uint64
+		want     bool
+	}{
+		{database.WAL{Timeline: 1, LSN: 900}, 800, true},
+		{database.WAL{Timeline: 1, LSN: 900}, 900, false},
+		{database.WAL{Timeline: 2, LSN: 900}, 800, false},
+	} {
+		var replica check
+		replica.Role, replica.Received, replica.Applied = database.Replica, tt.passedOn, tt.passedOn
 		w := watcherOf(nil, newLimits().redials, new(atomic.Int32))
 		w.record(cityA, primary("first", 100, 800), check{})
 		w.record(cityB, replica, check{})
 		w.record(cityB, primary("first", 900, 950), check{})
-		w.record(cityA, primary("second", resumed, 1000), check{})
-		if found := w.member(cityA).suspected != nil; found != want {
-			t.Errorf("after a start at %d: found a suspicion: %t, expected %t", resumed, found, want)
+		w.record(cityA, primary("second", tt.resumed, 1000), check{})
+		if found := w.member(cityA).suspected != nil; found != tt.want {
+			t.Errorf("%+v: found a suspicion: %t", tt, found)
 		}
 	}
 }
