@@ -142,6 +142,29 @@ func TestFailoverWithoutAHold(t *testing.T) {
 	}
 }
 
+// TestFenceThatStaysIsExplained has a failover to remote of which no voter that answers has a record.
+func TestFenceThatStaysIsExplained(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
+			w.locked(func() { w.node("edge-r1").cutUntil = time.Now().Add(time.Hour) })
+			time.Sleep(voteExpiry)
+			w.locked(func() {
+				w.sites["city-a"].Fenced = true
+				w.MakePrimary("remote")
+				w.sites["remote"].Fenced = false
+			})
+			time.Sleep(10 * time.Second)
+			for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
+				texts = append(texts, a.Headline()+": "+a.Command)
+				if strings.Contains(a.Command, "failover") {
+					t.Errorf("found the command %q, expected none that gives up the rows of remote", a.Command)
+				}
+			}
+			return texts
+		}, "the primary at city-a accepts no writes", "remote accepts writes, so the fence stays until all voters answer")
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

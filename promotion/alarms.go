@@ -59,6 +59,8 @@ func (o Overview) downAdvice() string {
 		return fmt.Sprintf("do not restart or promote %s: its log is overwritten, so only the running server has its rows. Save them with pg_dumpall, then open %s", other, o.Primary)
 	case o.obstacle(Diverged) != nil:
 		return fmt.Sprintf("choose the member whose data stays: %s, or %s with --to %[2]s. The other members are then rebuilt, and keep a copy of their data", other, o.Primary)
+	case o.Outage == Contested:
+		return "connect all nodes again: one of them may have run a failover. If none has, stop that other server"
 	case o.Outage == Unreachable && o.Command() == "":
 		return "check the links of this site, and the primary from another site"
 	case o.Outage == Unreachable:

@@ -31,7 +31,7 @@ type options struct {
 	// permitted is called with the lock, and may be nil. A run takes the hold before its fence, and stores its record on all
 	// nodes before it checks the members for the last time. So either this finds them, or the run finds that it has lost the lock.
 	permitted func(context.Context) error
-	// mayLift is called with the lock just before the fence of a primary is lifted; may be nil.
+	// mayLift is called with the lock if the procedure would lift a fence, before it changes anything; may be nil.
 	mayLift func(context.Context) error
 	// committed is called when the register names the member, before the member is changed; may be nil.
 	committed func()
@@ -43,6 +43,7 @@ var claimSteps = []step{
 	{"lock the member", (*task).lockPrimary, quick},
 	{"check the record", (*task).checkRecord, quick},
 	{"read the role", (*task).readRole, quick},
+	{"check the other members", (*task).checkOthers, quick},
 	{"read the start time", (*task).readStart, quick},
 	{"commit the claim", (*task).commitClaim, quick},
 	{"promote the member", (*task).promote, slow},
@@ -81,6 +82,7 @@ var reopenSteps = []step{
 	{"lock the primary", (*task).lockPrimary, quick},
 	{"check the record", (*task).checkRecord, quick},
 	{"check that the primary waits", (*task).checkWaits, quick},
+	{"check the other members", (*task).checkOthers, quick},
 	{"open the primary", (*task).open, quick},
 }
 
@@ -129,6 +131,13 @@ func (t *task) readRole(ctx context.Context) error {
 	return err
 }
 
+func (t *task) checkOthers(ctx context.Context) error {
+	if !t.closed || t.options.mayLift == nil {
+		return nil
+	}
+	return t.options.mayLift(ctx)
+}
+
 // readStart lets the register refuse a replica that has restarted. A restart of a primary loses nothing.
 func (t *task) readStart(ctx context.Context) error {
 	if !t.promotes {
@@ -171,11 +180,6 @@ func (t *task) stopWaiting(ctx context.Context) error {
 func (t *task) open(ctx context.Context) error {
 	if !t.closed {
 		return nil
-	}
-	if t.options.mayLift != nil {
-		if err := t.options.mayLift(ctx); err != nil {
-			return err
-		}
 	}
 	return t.primary.Open(ctx)
 }

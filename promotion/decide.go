@@ -138,7 +138,7 @@ func (v view) changeRoles(d *decision) {
 			d.add(toClaim, replica)
 		}
 	case p.is(database.Replica): // an owner has not finished its promotion
-		if v.claimed(d.primary) && !v.lacks(d.primary) && !v.repointed(d.primary) {
+		if v.claimed(d.primary) && !v.lacks(d.primary) && !v.reassigned(d.primary) {
 			d.add(toClaim, d.primary)
 		}
 	case p.is(database.Primary):
@@ -310,6 +310,7 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	}
 	// A failover without a majority has no hold, and may have given the replica a new primary.
 	add(free && !v.held && v.repointed(replica), Setting, replica, fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address))
+	add(!v.held && v.reassigned(primary), Setting, primary, fmt.Sprintf("it follows %s, and a voter is missing", p.Follows))
 	add(v.promotions >= v.failover.MaxPerHour, TooOften, "", "")
 	return list
 }

@@ -1,6 +1,7 @@
 package promotion
 
 import (
+	"errors"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -101,7 +102,14 @@ func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
 		return
 	}
 	s.Down, s.Outage, s.Target = o.outageBegan, outage, target
-	if claim := o.attempts[action{toClaim, target}]; claim != nil {
-		s.Error = errorText(claim.err)
+	for _, verb := range []verb{toOpen, toClaim} {
+		at := o.attempts[action{verb, target}]
+		if at == nil || at.err == nil {
+			continue
+		}
+		s.Error = at.err.Error()
+		if errors.Is(at.err, errStaysFenced) {
+			s.Outage = Contested
+		}
 	}
 }

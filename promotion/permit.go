@@ -59,6 +59,9 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 	return record, nil
 }
 
+// errStaysFenced is wrapped by the errors of mayLiftFence.
+var errStaysFenced = errors.New("the fence stays until all voters answer")
+
 // askLimit is the time for which a voter waits for the other members before it lifts a fence.
 const askLimit = time.Second
 
@@ -79,7 +82,7 @@ func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view, d 
 		}
 		asking.Go(ctx, func() {
 			if sign := v.signOfMove(o.db.Member(other), o.cluster.Members.Condition(ctx, &o.db, other)); sign != "" {
-				signs[i] = fmt.Errorf("%s stays fenced until all voters answer, because %s %s", site, other, sign)
+				signs[i] = fmt.Errorf("%s %s, so %w", other, sign, errStaysFenced)
 			}
 		})
 	}

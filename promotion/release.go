@@ -20,6 +20,7 @@ var releaseSteps = []step{
 	{"check the record", (*task).checkRecord, quick},
 	{"check the replica", (*task).checkReplica, quick},
 	{"check the primary", (*task).checkPrimary, quick},
+	{"check the other members", (*task).checkOthers, quick},
 	{"prepare the replica", (*task).prepareReplica, slow},
 	{"make the primary wait", (*task).waitForReplica, slow},
 	{"read the position", (*task).readPosition, quick},

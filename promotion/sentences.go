@@ -28,7 +28,7 @@ func (o Overview) PrimaryText(clock func(time.Time) string) string {
 func (o Overview) outageText() string {
 	state := map[Outage]string{
 		Unreachable: "is unreachable from here", Behind: "lacks transactions of its replica",
-		NotPromoted: "is waiting for its promotion", Blocked: "accepts no writes",
+		NotPromoted: "is waiting for its promotion", Blocked: "accepts no writes", Contested: "accepts no writes",
 	}[o.Outage]
 	return "the primary" + words.Prefix(" at ", string(o.Primary)) + " " + cmp.Or(state, "is down")
 }
@@ -47,7 +47,9 @@ func (o Overview) FailoverText() string {
 
 func (o Overview) reasons() string {
 	list := words.Each(o.causes(), o.reason)
-	if o.Error != "" {
+	if o.Outage == Contested {
+		list = append(list, o.Error)
+	} else if o.Error != "" {
 		list = append(list, fmt.Sprintf("the promotion of %s fails: %s", o.target(), o.Error))
 	} else if o.Outage == NotPromoted {
 		list = append(list, fmt.Sprintf("%s is still a replica, and may be applying its log", o.Primary))
@@ -133,6 +135,9 @@ func (o Overview) describe(b Obstacle) (reason, remedy string) {
 // if the primary works, or if that member can't be promoted now.
 func (o Overview) Command() string {
 	to := o.target()
+	if o.Outage == Contested { // a promotion in the pair could give up newer rows
+		return ""
+	}
 	if o.Down.IsZero() || to == "" || to != o.Primary && o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
 		return ""
 	}

@@ -33,6 +33,7 @@ const (
 	Behind      Outage = "behind"       // it lacks transactions of its replica
 	NotPromoted Outage = "not-promoted" // it is still a replica
 	Blocked     Outage = "blocked"      // it is fenced, or its commits wait
+	Contested   Outage = "contested"    // it stays fenced, because a failover of a missing voter may have replaced it
 )
 
 // Obstacle prevents an automatic failover.

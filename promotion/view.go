@@ -233,6 +233,11 @@ func (v view) repointed(site policy.SiteID) bool {
 	return m.current && v.followsOutsider(site, m.Condition)
 }
 
+// reassigned reports whether a claimed member may have become the replica of a failover that only a missing voter has recorded.
+func (v view) reassigned(site policy.SiteID) bool {
+	return v.claimed(site) && v.repointed(site) && !v.unmoved(site)
+}
+
 // followsOutsider is repointed for a given condition of the member.
 func (v view) followsOutsider(site policy.SiteID, c database.Condition) bool {
 	partner := v.members[v.failover.Other(site)].address
