@@ -203,7 +203,11 @@ var failures = []failure{
 	},
 	{
 		name: "link cut without a reset", site: "city-b",
-		cause:  func(s *subject) { s.network.unplug("city-b", "replicas") },
+		cause: func(s *subject) {
+			s.network.unplug("city-b", "replicas")
+			// The cut may take only the confirmation of a commit. The writer then waits, and the replica lacks nothing.
+			s.sql("city-a", s.statements().writeAlone)
+		},
 		repair: func(s *subject) { s.network.plug("city-b", "replicas") },
 		want: func(m map[string]lag.Member, elapsed float64) error {
 			b := m["city-b"]

@@ -38,6 +38,7 @@ type statements struct {
 	requireTwo, requireOne  string // synchronous replicas
 	promote                 string
 	disconnect              string // ends the replication of a replica
+	writeAlone              string // writes to the log of a primary, without waiting for a replica
 	commonQuery             string // that monitoring tools use to measure the lag
 	processes               string // lists the processes that answer Pharos, besides the server itself
 }
@@ -189,6 +190,7 @@ func (p postgres) statements() statements {
 		requireTwo: `ALTER SYSTEM SET synchronous_standby_names = 'FIRST 2 ("city-b", missing)'; SELECT pg_reload_conf();`, requireOne: requireOne,
 		promote:    "SELECT pg_promote(); INSERT INTO t DEFAULT VALUES;",
 		disconnect: "ALTER SYSTEM SET primary_conninfo = ''; SELECT pg_reload_conf();",
+		writeAlone: "SET synchronous_commit = local; INSERT INTO t DEFAULT VALUES",
 		commonQuery: "SELECT CASE WHEN pg_last_wal_receive_lsn() = pg_last_wal_replay_lsn() THEN 0 " +
 			"ELSE round(extract(epoch FROM now() - pg_last_xact_replay_timestamp()), 1) END",
 		processes: "SELECT pid FROM pg_stat_activity WHERE usename = 'pharos'",
@@ -261,6 +263,7 @@ func (m mariadb) statements() statements {
 		revoke:           "REVOKE PROCESS ON *.* FROM pharos; KILL USER pharos;", grant: "GRANT PROCESS ON *.* TO pharos",
 		promote:     "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0; INSERT INTO shop.t VALUES ();",
 		disconnect:  "STOP SLAVE;",
+		writeAlone:  "DO 0", // the writer goes on by itself, when replication falls back to asynchronous
 		commonQuery: "SHOW SLAVE STATUS",
 	}
 }
