@@ -30,3 +30,20 @@ func TestRunsHideNoOutage(t *testing.T) {
 		}
 	}
 }
+
+// The application starts slowly after a restore in place. A failover would restore older data at another site.
+func TestOutageDuringARunSuggestsNoSecondRun(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-a", "503")
+	fail(&st, "city-b", "503")
+	shop := &st.Services[0]
+	shop.Plan.Name, shop.Plan.From, shop.Plan.To = "to-remote", shop.ActiveMetro, st.Sites[2].Metro
+	restore := ActiveRun{ID: "repair-1", Services: []policy.ServiceID{shop.Service}, Fenced: true, To: "city-a"}
+
+	for want, runs := range map[string][]ActiveRun{"pharos failover to-remote": nil, "pharos plan status repair-1": {restore}} {
+		outage := New(st, []NodeReport{{Node: st.Node, Runs: runs}}).Problems[0]
+		if !strings.HasPrefix(outage.Command, want) {
+			t.Errorf("found the command %q for %q, expected %s", outage.Command, outage.Title, want)
+		}
+	}
+}

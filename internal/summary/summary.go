@@ -358,7 +358,22 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	if i := slices.IndexFunc(s.Cards, func(c Card) bool { return c.Run != "" && slices.Contains(c.Covers, s.Verdict.Cause) }); i >= 0 {
 		s.Verdict.Check, s.Verdict.Command = "", s.Cards[i].Command // an operator has decided
 	}
+	s.deferToRuns()
 	return s
+}
+
+// deferToRuns replaces the command of a problem that would start a run beside the run whose card stands for it.
+// Notifications and the details show that command, and a second run could give up the data of the first.
+func (s *Summary) deferToRuns() {
+	for _, c := range s.Cards {
+		for i := range s.Problems {
+			p := &s.Problems[i]
+			if c.Run != "" && p.run != nil && slices.Contains(c.Covers, p.Cause) {
+				p.Command, p.Advice = "pharos plan status "+c.Run, "Run "+c.Run+" is under way."
+				p.run, p.next = nil, nil
+			}
+		}
+	}
 }
 
 // acknowledge marks the problems and items that an operator has acknowledged since they began. If all items of a problem
