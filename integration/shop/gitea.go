@@ -28,9 +28,7 @@ func (d *deployment) unpackGitea(m *lab.Machine) error {
 	}
 	script := "install " + strings.TrimSpace(string(program)) + " /usr/local/bin/\n"
 	script += "mount -t tmpfs -o mode=755 home /home\n" // the machines of the lab would share it
-	// All sites share the cores here. Without a priority, the start of two other sites lets orders time out.
-	script += "mkdir -p /etc/systemd/system/gitea.service.d; printf '[Service]\\nNice=-10\\n' >/etc/systemd/system/gitea.service.d/lab.conf\n"
-	if d.restores { // a node stops and starts Gitea
+	if d.restores {                                     // a node stops and starts Gitea
 		script += "mount --bind /usr/local/bin/systemctl /usr/bin/systemctl; systemctl delegate gitea\n"
 	}
 	_, err = run(m, script+d.script(nil, "gitea host"))
