@@ -79,7 +79,7 @@ var applications = []*application{{
 	orders: "SELECT substring(name FROM '[0-9]+') FROM attachment",
 	engine: postgresql, steps: []string{"gitea"}, log: "/var/log/gitea.log",
 	unpack:      (*deployment).unpackGitea,
-	newCustomer: func() customer { return gitea{} },
+	newCustomer: func() customer { return &gitea{} },
 	peer:        "gitea",
 	await:       "curl -fs -o /dev/null --retry 150 --retry-delay 1 --retry-all-errors http://localhost/assets/img/logo.svg",
 	evening:     func(n *night) error { return n.forkRepository("evening") },

@@ -42,6 +42,7 @@ const (
 type visit struct {
 	address netip.Addr
 	client  *http.Client
+	token   string // replaces the password of the administrator; "" if there is none
 }
 
 type request struct {
@@ -65,7 +66,7 @@ func (v visit) call(r request, result any) error {
 		out.Header.Set("Content-Type", r.contentType)
 	}
 	if strings.Contains(r.path, ".json") || strings.HasPrefix(r.path, giteaAPI) { // Redmine and Gitea
-		out.SetBasicAuth(administrator, password)
+		out.SetBasicAuth(administrator, cmp.Or(v.token, password))
 	}
 	in, err := v.client.Do(out)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
@@ -52,7 +53,10 @@ func orderInAttachment(dir, path string) (order int, found bool) {
 }
 
 // gitea uses the REST API. An order is an issue with an attachment, and exists only when it has both.
-type gitea struct{}
+type gitea struct {
+	mu    sync.Mutex
+	token string // "" until an order has got one
+}
 
 const (
 	giteaAPI        = "/api/v1"
@@ -60,12 +64,29 @@ const (
 	giteaPageSize   = 50 // the largest that it allows
 )
 
-func (gitea) post(v visit, path string, fields map[string]string, result any) error {
+func (*gitea) post(v visit, path string, fields map[string]string, result any) error {
 	body, _ := json.Marshal(fields) // strings have no errors
 	return v.call(request{http.MethodPost, path, "application/json", body}, result)
 }
 
-func (g gitea) order(v visit, id int) error {
+// accessToken returns the token of the customer. Gitea would hash a password for each request, which takes 0.2 s of a core.
+func (g *gitea) accessToken(v visit, order int) (string, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.token != "" {
+		return g.token, nil
+	}
+	var created struct{ Sha1 string }
+	body := fmt.Appendf(nil, `{"name": "order-%d", "scopes": ["all"]}`, order) // an order that failed may have taken its own name
+	err := v.call(request{http.MethodPost, giteaAPI + "/users/" + administrator + "/tokens", "application/json", body}, &created)
+	g.token = created.Sha1
+	return g.token, err
+}
+
+func (g *gitea) order(v visit, id int) (err error) {
+	if v.token, err = g.accessToken(v, id); err != nil {
+		return err
+	}
 	var issue struct{ Number int }
 	if err := g.post(v, giteaRepository+"/issues", map[string]string{"title": title(id)}, &issue); err != nil {
 		return err
@@ -79,7 +100,7 @@ func (g gitea) order(v visit, id int) error {
 	return v.call(request{http.MethodPost, path, form.FormDataContentType(), body.Bytes()}, new([]byte))
 }
 
-func (gitea) list(v visit) (map[int]entry, error) {
+func (*gitea) list(v visit) (map[int]entry, error) {
 	all := map[int]entry{}
 	for page := 1; ; page++ {
 		var issues []struct {
@@ -101,13 +122,13 @@ func (gitea) list(v visit) (map[int]entry, error) {
 	}
 }
 
-func (gitea) remove(v visit, e entry) error {
+func (*gitea) remove(v visit, e entry) error {
 	return v.call(request{method: http.MethodDelete, path: giteaRepository + "/issues/" + e.textID}, new([]byte))
 }
 
 // fork gives a new organization an empty repository and a fork. Git needs empty folders in both.
 // It can be repeated after a failure, because it succeeds if the results exist.
-func (g gitea) fork(v visit, organization string) error {
+func (g *gitea) fork(v visit, organization string) error {
 	var answer []byte
 	creating := errors.Join(
 		g.post(v, giteaAPI+"/orgs", map[string]string{"username": organization}, &answer),
@@ -130,7 +151,7 @@ func (n *night) forkRepository(organization string) error {
 		return err
 	}
 	v.client.Timeout = time.Minute // Gitea gives a fork up when its client leaves
-	return gitea{}.fork(v, organization)
+	return new(gitea).fork(v, organization)
 }
 
 // doctorProblem matches a line of 'gitea doctor' that reports a problem. Its exit code is 0 even then.

@@ -139,7 +139,7 @@ func (w *witness) visit() (visit, error) {
 	if len(answer.Addresses) == 0 {
 		return visit{}, fmt.Errorf("the resolver answers %s", answer)
 	}
-	return visit{answer.Addresses[0], &http.Client{Timeout: orderTimeout, Jar: w.cookies, Transport: &http.Transport{
+	return visit{address: answer.Addresses[0], client: &http.Client{Timeout: orderTimeout, Jar: w.cookies, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, orderTimeout) // the transport continues to dial after a request has ended
