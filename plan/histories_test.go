@@ -122,7 +122,7 @@ histories:
 	}
 }
 
-// TestFailoverWithoutAHold cuts the owner off from all voters before its fence, and then holds it up or ends it.
+// TestFailoverWithoutAHold cuts the owner off from all voters before its fence, and then delays or crashes that owner.
 func TestFailoverWithoutAHold(t *testing.T) {
 	tier.Soak(t, time.Minute, tier.AlsoTest)
 	cut := fault{call: "store run", number: 4, effect: "cut", length: 25 * time.Second}

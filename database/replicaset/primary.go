@@ -104,7 +104,7 @@ type Move struct {
 	Holds  bool   // automatic claims are forbidden
 	// Yields reports that the runs which hold it give way to a promotion in the pair if the primary is down.
 	Yields bool
-	// Chooses reports that a run which holds it may choose older data on purpose: a failover or a restore.
+	// Chooses reports that the run with the hold may choose older data on purpose: a failover or a restore.
 	Chooses bool
 	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
 	Unknown string

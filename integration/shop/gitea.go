@@ -83,10 +83,12 @@ func (g *gitea) accessToken(v visit, order int) (string, error) {
 	return g.token, err
 }
 
-func (g *gitea) order(v visit, id int) (err error) {
-	if v.token, err = g.accessToken(v, id); err != nil {
+func (g *gitea) order(v visit, id int) error {
+	token, err := g.accessToken(v, id)
+	if err != nil {
 		return err
 	}
+	v.token = token
 	var issue struct{ Number int }
 	if err := g.post(v, giteaRepository+"/issues", map[string]string{"title": title(id)}, &issue); err != nil {
 		return err
