@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/scloudstack/pharos/store"
@@ -44,5 +45,36 @@ func TestOnlyNamedLinksAreFollowed(t *testing.T) {
 	}
 	if _, err := store.OpenServed(t, root).Put(t.Context(), store.Write{Key: "other/y", Body: strings.NewReader("")}); !errors.Is(err, store.ErrInTheWay) {
 		t.Errorf("write: %v", err)
+	}
+}
+
+// TestSameMoveAtOnce moves one object to one key from several goroutines, as the jobs of a dataset do with a conflict in
+// their source. The object never loses its last name, and no temporary name stays.
+func TestSameMoveAtOnce(t *testing.T) {
+	root := t.TempDir()
+	d := openDir(t, root)
+	const trashed = store.Folder + "trash/x"
+	for round := range 300 {
+		content := strings.Repeat("x", round)
+		o := storetest.Put(t, d, "x", content)
+		var movers sync.WaitGroup
+		for range 8 {
+			movers.Go(func() {
+				err := d.Copy(t.Context(), o, trashed)
+				if err == nil {
+					err = d.Delete(t.Context(), o.Key, o.ETag)
+				}
+				if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrChanged) {
+					t.Error(err)
+				}
+			})
+		}
+		movers.Wait()
+		if got := storetest.Content(t, d, trashed); got != content {
+			t.Fatalf("round %d: found %q, expected %q", round, got, content)
+		}
+	}
+	if left, err := os.ReadDir(filepath.Join(root, store.Folder, "tmp")); err != nil || len(left) > 0 {
+		t.Errorf("found the temporary files %v (%v)", left, err)
 	}
 }

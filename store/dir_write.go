@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/md5"
+	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -463,7 +464,7 @@ func (d *directory) copy(from Object, to string) error {
 	err = w.makeFolders(nil, ownOwner)
 	linked := found.file != nil && found.Hashed()
 	if err == nil && linked {
-		err = w.link(found.file)
+		err = d.link(found.file, w)
 	}
 	unlock()
 	if err != nil || linked || found.Entry.Mode.IsDir() {
@@ -474,18 +475,26 @@ func (d *directory) copy(from Object, to string) error {
 	return err
 }
 
-// link gives an open file another name at the end of a way, in place of the file that has it.
-func (w *way) link(f *os.File) error {
-	link := func() error {
-		return unix.Linkat(unix.AT_FDCWD, safepath.Name(f), w.last().fd(), w.name, unix.AT_SYMLINK_FOLLOW)
+// link gives an open file another name at the end of a way. It replaces the file that has this name in one step: that can be
+// the last name of the same file, if another job has just moved it there.
+func (d *directory) link(f *os.File, to *way) error {
+	linkIn := func(in folder, name string) error {
+		return unix.Linkat(unix.AT_FDCWD, safepath.Name(f), in.fd(), name, unix.AT_SYMLINK_FOLLOW)
 	}
-	if err := link(); err != unix.EEXIST {
+	if err := linkIn(to.last(), to.name); err != unix.EEXIST {
 		return err
 	}
-	if err := w.last().remove(w.name); err != nil {
+	aside, err := d.makeWayTo(temporary)
+	if err != nil {
 		return err
 	}
-	return link()
+	defer aside.close()
+	name := rand.Text()
+	if err := linkIn(aside.last(), name); err != nil {
+		return err
+	}
+	defer func() { _ = aside.last().remove(name) }() // rename(2) keeps both names of one file
+	return unix.Renameat(aside.last().fd(), name, to.last().fd(), to.name)
 }
 
 func (d *directory) Delete(_ context.Context, key, etag string) error {
