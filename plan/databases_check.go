@@ -238,8 +238,8 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	if !last.Since.IsZero() && (m.replaced(all) || missedPromotion) {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
 	}
-	if r.followsFormerPrimary(m) { // its lag behind the real primary is unknown
-		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured}
+	if site := r.unrecordedPrimary(m); site != "" { // the lag behind that one is unknown
+		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured, Sites: []policy.SiteID{site}}
 	}
 	if err != nil || !m.replaced(all) {
 		return r.withoutBound(measured)
@@ -251,16 +251,21 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	return loss
 }
 
-// followsFormerPrimary reports whether a replica follows one primary of a pair, while the register lets the other
-// member run alone. The record of that promotion may not have left its site.
-func (r *databases) followsFormerPrimary(m *member) bool {
+// unrecordedPrimary returns the member of a pair that the register lets run alone, if a target has the data of the other
+// primary; otherwise "". The record of that promotion may not have left its site.
+func (r *databases) unrecordedPrimary(m *member) policy.SiteID {
 	now := r.cluster.Members.Get(m.Database.Name)
 	if now.State != register.Claimed || !m.Database.Paired(now.Site) || now.Site == m.Site {
-		return false
+		return ""
 	}
 	s := r.sets[slices.IndexFunc(r.sets, func(s replicaSet) bool { return s.Name == m.Database.Name })]
 	former := s.at(s.Failover.Other(now.Site))
-	return former.Is(database.Primary) && m.follows(former) && !s.at(now.Site).Is(database.Replica)
+	isFormer := m.Site == former.Site && r.run.Database == "" // for a run within the pair, see withoutBound
+	hasFormerData := former.Is(database.Primary) && (isFormer || m.follows(former))
+	if !hasFormerData || s.at(now.Site).Is(database.Replica) {
+		return ""
+	}
+	return now.Site
 }
 
 // tolerable reports whether a confirmation is enough for the loss of a database. Otherwise, the rule

@@ -142,26 +142,60 @@ func TestFailoverWithoutAHold(t *testing.T) {
 	}
 }
 
-// TestFenceThatStaysIsExplained has a failover to remote of which no voter that answers has a record.
+// TestFenceThatStaysIsExplained has a failover to remote of which no voter that answers has a record. The explanation
+// must outlast the minute in which the voters try to claim a member.
 func TestFenceThatStaysIsExplained(t *testing.T) {
-	for _, engine := range database.Engines() {
-		pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
-			w.locked(func() { w.node("edge-r1").cutUntil = time.Now().Add(time.Hour) })
-			time.Sleep(voteExpiry)
-			w.locked(func() {
-				w.sites["city-a"].Fenced = true
-				w.MakePrimary("remote")
-				w.sites["remote"].Fenced = false
-			})
-			time.Sleep(10 * time.Second)
-			for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
-				texts = append(texts, a.Headline()+": "+a.Command)
-				if strings.Contains(a.Command, "failover") {
-					t.Errorf("found the command %q, expected none that gives up the rows of remote", a.Command)
+	for name, tt := range map[string]struct {
+		follower policy.SiteID // of remote
+		claimed  bool          // the follower
+		text     string
+	}{
+		"no follower":      {text: "remote accepts writes, so the fence stays until all voters answer"},
+		"follower":         {follower: "city-b", text: "city-b follows remote"},
+		"claimed follower": {follower: "city-b", claimed: true, text: "city-b follows remote"},
+	} {
+		for _, engine := range database.Engines() {
+			pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
+				w.locked(func() { w.node("edge-r1").cutUntil = time.Now().Add(time.Hour) })
+				time.Sleep(voteExpiry)
+				w.locked(func() {
+					w.sites["city-a"].Fenced = true
+					w.sites["remote"].Log = slices.Clone(w.sites["city-a"].Log)
+					w.MakePrimary("remote")
+					w.sites["remote"].Fenced = false
+					if tt.follower != "" {
+						w.sites[tt.follower].Source = "remote"
+					}
+					if tt.claimed {
+						w.claim(tt.follower)
+					}
+				})
+				for _, pause := range []time.Duration{10 * time.Second, 80 * time.Second} {
+					time.Sleep(pause)
+					for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
+						texts = append(texts, a.Headline()+": "+a.Command)
+						if strings.Contains(a.Command, "failover") {
+							t.Errorf("%s: found the command %q, expected none that gives up the rows of remote", name, a.Command)
+						}
+					}
 				}
-			}
-			return texts
-		}, "the primary at city-a accepts no writes", "remote accepts writes, so the fence stays until all voters answer")
+				return texts
+			}, "accepts no writes", tt.text)
+		}
+	}
+}
+
+// TestLossBesideAClaimIsUnknown cuts off city-b, which the register lets run alone. No node has a record of that.
+func TestLossBesideAClaimIsUnknown(t *testing.T) {
+	for _, q := range []Request{failoverToRemote, {Kind: Failback, Unplanned: true, Plan: "p"}} {
+		pairNight(t, database.PostgreSQL, nil, func(ctx context.Context, w *world) []string {
+			w.locked(func() {
+				w.sites["city-b"].Hidden = true
+				w.claim("city-b")
+			})
+			f, err := w.console().DryRun(ctx, q)
+			return append(f.Obstacles, fmt.Sprint(err))
+		}, "unknown: its lag behind city-b was never measured")
 	}
 }
 

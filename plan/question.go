@@ -168,6 +168,9 @@ func lostChanges(l policy.Loss) string {
 	case policy.LossIsPrimary:
 		return "none: it is the primary"
 	case policy.LossNeverMeasured:
+		if sites != "" {
+			return fmt.Sprintf("unknown: its lag behind %s was never measured", sites)
+		}
 		return "unknown: its lag was never measured"
 	case policy.LossNeverCopied:
 		return "unknown: it was never copied completely"

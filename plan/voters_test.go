@@ -42,6 +42,13 @@ func (w *world) setRegister(state register.State) {
 	w.voters.registers = map[string]register.Register{"orders": r}
 }
 
+// claim lets the register name a member, without any change of the servers.
+func (w *world) claim(site policy.SiteID) {
+	r := w.register()
+	r.State, r.Site = register.Claimed, site
+	w.voters.registers = map[string]register.Register{"orders": r}
+}
+
 // inSync reports whether the commits of a primary wait for a replica that works.
 func (w *world) inSync(primary policy.SiteID) bool {
 	replica := w.Set.Failover.Other(primary)

@@ -60,7 +60,7 @@ func (o Overview) downAdvice() string {
 	case o.obstacle(Diverged) != nil:
 		return fmt.Sprintf("choose the member whose data stays: %s, or %s with --to %[2]s. The other members are then rebuilt, and keep a copy of their data", other, o.Primary)
 	case o.Outage == Contested:
-		return "connect all nodes again: one of them may have run a failover. If none has, stop that other server"
+		return "connect all nodes again: one of them may have run a failover. Otherwise, find the member with the newest data, and fail over to it"
 	case o.Outage == Unreachable && o.Command() == "":
 		return "check the links of this site, and the primary from another site"
 	case o.Outage == Unreachable:
@@ -70,7 +70,7 @@ func (o Overview) downAdvice() string {
 	case o.Outage == NotPromoted:
 		return fmt.Sprintf("read the log of the server at %s: Pharos keeps trying. If it stays a replica, accept the loss and promote it", o.Primary)
 	case o.Target == o.Primary:
-		return fmt.Sprintf("repair %s or the nodes. Or make sure that %s accepts no writes, and let %s run alone", other, other, o.Primary)
+		return fmt.Sprintf("repair %s or the nodes. Or make sure that no other member accepts writes, and let %s run alone", other, o.Primary)
 	case o.Outage == Behind, o.Outage == Blocked:
 		return fmt.Sprintf("%s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
 	}

@@ -48,7 +48,8 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 }
 
 // outage returns the reason why a primary serves no writes, or "", and the member that an operator should promote.
-func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID) {
+func (v view) outage(d decision) (Outage, policy.SiteID) {
+	primary, cause := d.primary, d.cause
 	replica := v.failover.Other(primary)
 	p := v.members[primary]
 	closed := p.Role == database.Primary && (p.fenced() || v.stalled(primary))
@@ -63,6 +64,8 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 	case v.unreachable(primary):
 		return Unreachable, replica
 	case v.held && v.unknownRun == "", v.own.Observe, !v.own.Members[primary].Known:
+	case v.takenAway(d) != "":
+		return Contested, primary
 	case p.Role == database.Replica:
 		return NotPromoted, primary
 	case closed && (v.ranAlone(replica) || v.ahead(replica)):
@@ -71,6 +74,18 @@ func (v view) outage(primary policy.SiteID, cause Cause) (Outage, policy.SiteID)
 		return Blocked, primary
 	}
 	return "", ""
+}
+
+// takenAway returns the member of the pair that a failover of a missing voter may have made its replica, or "".
+func (v view) takenAway(d decision) policy.SiteID {
+	replica := v.failover.Other(d.primary)
+	switch {
+	case v.reassigned(d.primary):
+		return d.primary
+	case v.members[d.primary].fenced() && v.repointed(replica) && v.mayHaveMoved(d):
+		return replica
+	}
+	return ""
 }
 
 // stuckAfter is the time after which operators learn that a primary can't flush its log. A claim waits for flushLimit.
@@ -90,7 +105,7 @@ func (v view) unreachable(site policy.SiteID) bool {
 
 // addOutage adds an outage to a status if no claim can end it, or if it has lasted for longer than a claim takes.
 func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
-	outage, target := v.outage(d.primary, d.cause)
+	outage, target := v.outage(d)
 	if outage == "" {
 		o.outageSeen = time.Time{}
 		return
@@ -102,6 +117,11 @@ func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
 		return
 	}
 	s.Down, s.Outage, s.Target = o.outageBegan, outage, target
+	if outage == Contested { // no voter may be trying to open it
+		site := v.takenAway(d)
+		s.Error = staysFenced(site, "follows "+v.members[site].Follows).Error()
+		return
+	}
 	for _, verb := range []verb{toOpen, toClaim} {
 		at := o.attempts[action{verb, target}]
 		if at == nil || at.err == nil {

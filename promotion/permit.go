@@ -62,14 +62,19 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 // errStaysFenced is wrapped by the errors of mayLiftFence.
 var errStaysFenced = errors.New("the fence stays until all voters answer")
 
+// staysFenced returns errStaysFenced with the sign of a failover that a member shows.
+func staysFenced(site policy.SiteID, sign string) error {
+	return fmt.Errorf("%s %s, so %w", site, sign, errStaysFenced)
+}
+
 // askLimit is the time for which a voter waits for the other members before it lifts a fence.
 const askLimit = time.Second
 
 // mayLiftFence returns an error if another member may have replaced a fenced primary. A failover without
 // a majority has no hold, and only a missing voter may have its record. The servers show its effect.
 func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view, d decision) error {
-	if !v.mayHaveMoved(d) {
-		return nil
+	if err := o.checkAssignment(ctx, site, v); err != nil || !v.mayHaveMoved(d) {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
@@ -82,12 +87,26 @@ func (o *owner) mayLiftFence(ctx context.Context, site policy.SiteID, v view, d 
 		}
 		asking.Go(ctx, func() {
 			if sign := v.signOfMove(o.db.Member(other), o.cluster.Members.Condition(ctx, &o.db, other)); sign != "" {
-				signs[i] = fmt.Errorf("%s %s, so %w", other, sign, errStaysFenced)
+				signs[i] = staysFenced(other, sign)
 			}
 		})
 	}
 	asking.Wait()
 	return errors.Join(signs...)
+}
+
+// checkAssignment is view.reassigned for the present state of a member. The view can be older than that failover.
+func (o *owner) checkAssignment(ctx context.Context, site policy.SiteID, v view) error {
+	awaitsPromotion := v.claimed(site) && v.members[site].is(database.Replica)
+	if !awaitsPromotion || v.unmoved(site) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askLimit)
+	defer cancel()
+	if c := o.cluster.Members.Condition(ctx, &o.db, site); v.followsOutsider(site, c) {
+		return staysFenced(site, "follows "+c.Follows)
+	}
+	return nil
 }
 
 // signOfMove describes the effect that a failover may have had on a member besides the primary, or returns "".

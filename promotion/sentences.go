@@ -152,7 +152,7 @@ func (o Overview) LossText(clock func(time.Time) string) string {
 		return text + fmt.Sprintf("the changes that only %s has accepted", o.other(o.target()))
 	}
 	if o.Outage == Blocked && o.Target == o.Primary {
-		return text + fmt.Sprintf("all changes at %s, if it was promoted meanwhile", o.other(o.Primary))
+		return text + "all changes at another member, if one was promoted meanwhile"
 	}
 	if o.Complete.IsZero() {
 		return text + "unknown, up to all changes since it was last in sync"
