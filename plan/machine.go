@@ -147,7 +147,8 @@ func (m *Machine) Collides(other string) {
 // Overtaken records that a database has got another primary since the start of the run. Its checks
 // and confirmations no longer hold, so it is rolled back if that is still possible.
 func (m *Machine) Overtaken(reason string, now time.Time) {
-	if m.Promoting.IsZero() && (m.State == Running || m.State == Paused) {
+	awaitsOperator := m.State == Paused && m.targetMayBeOpen() // see reject
+	if m.Promoting.IsZero() && (m.State == Running || m.State == Paused) && !awaitsOperator {
 		m.rollBack(reason, now)
 	}
 }
@@ -276,8 +277,7 @@ func (m *Machine) keepFindings(c Condition) {
 // reject ends a run whose first step has found obstacles. After a takeover, they can be the effect of
 // an earlier owner that could not send its records. Its changes must then be undone, or completed.
 func (m *Machine) reject(reason string, now time.Time) {
-	// A failover needs no quorum, so that owner may even have opened the target. Only an operator can rule that out.
-	if !m.Planned() && m.mayBeFenced() && m.Promoting.IsZero() {
+	if m.targetMayBeOpen() { // only an operator can rule that out
 		m.State, m.Problem = Paused, reason
 		return
 	}

@@ -152,6 +152,8 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 		m.PromotionStarted(now)
 	case "collides":
 		m.Collides(text)
+	case "overtaken":
+		m.Overtaken(text, now)
 	case "takeover":
 		m.TakeOver(policy.NodeID(text))
 	default:

@@ -264,6 +264,9 @@ func (r *Run) OutageParts() string {
 // while it could not send its records to other nodes.
 func (r *Run) mayBeFenced() bool { return !r.Blocked.IsZero() || r.Term > 1 }
 
+// targetMayBeOpen reports whether an earlier owner may have opened the target without a record. A failover needs no quorum.
+func (r *Run) targetMayBeOpen() bool { return !r.Planned() && r.Term > 1 && r.Promoting.IsZero() }
+
 // ownersTerm returns the term that another node must exceed. The first owner may have begun, and sent no record of that.
 func (r *Run) ownersTerm() uint32 { return max(r.Term, 1) }
 
