@@ -369,7 +369,7 @@ func (s *Summary) deferToRuns() {
 		for i := range s.Problems {
 			p := &s.Problems[i]
 			if c.Run != "" && p.run != nil && slices.Contains(c.Covers, p.Cause) {
-				p.Command, p.Advice = "pharos plan status "+c.Run, "Run "+c.Run+" is under way."
+				p.Command, p.Advice = c.Command, c.Title+"."
 				p.run, p.next = nil, nil
 			}
 		}
