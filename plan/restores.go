@@ -95,7 +95,11 @@ func (r *restores) checkPrepared(ctx context.Context) Condition {
 // itself, so it has no function: the nodes install when they get that record.
 func (r *restores) checkInstalled(ctx context.Context) Condition {
 	if !r.run.installs() {
-		if r.owns != nil { // a node may have failed, or lost its data, since the step sync
+		if r.owns != nil {
+			if err := r.mayChange(ctx); err != nil { // a node at this site would install, while the next owner rolls back
+				return unchecked(err)
+			}
+			// A node may have failed, or lost its data, since the step sync.
 			if c, _ := r.reached(ctx, restorer.Prepared, restorer.Installing, restorer.Installed); !c.Met {
 				return c
 			}

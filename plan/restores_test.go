@@ -118,21 +118,29 @@ func TestRestoreSchedules(t *testing.T) {
 	tier.Soak(t, 30*time.Second, tier.AlsoTest, tier.Seeded)
 	first := tier.Seed(t)
 	for seed := first; seed < first+tier.Size(6, 100); seed++ {
-		s := randomSchedule(seed)
-		w := simulate(t, s, withDatabase, func(ctx context.Context, w *world) {
-			w.locked(func() {
-				for _, id := range w.lost {
-					w.switchOff(id)
-				}
-			})
-			time.Sleep(voteExpiry + tick)
-			if run := w.restore(ctx, Request{Kind: w.kind}); run.State == Done {
-				w.restore(ctx, Request{Kind: Failback})
-			}
-		})
-		if len(w.violations) > 0 {
+		if w := simulate(t, randomSchedule(seed), withDatabase, restoreThereAndBack); len(w.violations) > 0 {
 			t.Error(w.report())
 		}
+	}
+}
+
+// TestNothingIsInstalledWithoutQuorum cuts off the owner of a failback before its fence. The next owner rolls back.
+func TestNothingIsInstalledWithoutQuorum(t *testing.T) {
+	if w := simulate(t, randomSchedule(931663046), withDatabase, restoreThereAndBack); len(w.violations) > 0 {
+		t.Error(w.report())
+	}
+}
+
+// restoreThereAndBack restores the shop at the remote site, and returns if that run is done.
+func restoreThereAndBack(ctx context.Context, w *world) {
+	w.locked(func() {
+		for _, id := range w.lost {
+			w.switchOff(id)
+		}
+	})
+	time.Sleep(voteExpiry + tick)
+	if run := w.restore(ctx, Request{Kind: w.kind}); run.State == Done {
+		w.restore(ctx, Request{Kind: Failback})
 	}
 }
 
