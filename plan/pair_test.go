@@ -144,8 +144,12 @@ func TestPairSchedules(t *testing.T) {
 				if q.Kind == Failback && at != "remote" {
 					break
 				}
-				if run := w.execute(ctx, q); !run.Moved.IsZero() {
+				run := w.execute(ctx, q)
+				if !run.Moved.IsZero() {
 					at = run.To
+				}
+				if at == "remote" && run.State == Partial && w.hasFormerPrimary(at) { // the operator has given up its copies
+					break
 				}
 			}
 			if time.Sleep(15 * time.Second); at != "remote" {
@@ -156,6 +160,14 @@ func TestPairSchedules(t *testing.T) {
 			t.Error(w.report())
 		}
 	}
+}
+
+// hasFormerPrimary reports whether a member besides the primary follows no server.
+func (w *world) hasFormerPrimary(primary policy.SiteID) (found bool) {
+	w.locked(func() {
+		found = slices.ContainsFunc(allSites, func(id policy.SiteID) bool { return id != primary && w.sites[id].Source == "" })
+	})
+	return found
 }
 
 // TestPairFailover loses the primary of a pair that the voters may not fail over.
