@@ -57,6 +57,16 @@ func (r records) failedOver(run *Run, p Plan) string {
 	return ""
 }
 
+// targetPromoted returns the reason why a run within a pair is needless after a promotion of its own target, or "".
+func (r records) targetPromoted(run *Run, p Plan) string {
+	for _, d := range p.Databases {
+		if last := r.primaries[d.Name]; d.Name == run.Database && run.overtaken(&d, last) && last.Site == run.To {
+			return movedMeanwhile(last)
+		}
+	}
+	return ""
+}
+
 func movedMeanwhile(p replicaset.Primary) string {
 	return fmt.Sprintf("%s has moved to %s meanwhile (%s)", p.Database, p.Site, cmp.Or(p.Run, "automatic failover"))
 }

@@ -268,6 +268,9 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if reason := all.failedOver(&m.Run, plan); reason != "" {
 		m.Overtaken(reason, time.Now())
 	}
+	if reason := all.targetPromoted(&m.Run, plan); reason != "" {
+		m.TargetPromoted(reason, time.Now())
+	}
 	if other := all.earlier(m.Run, r.config()); other != "" {
 		m.Collides(other)
 	}
