@@ -19,7 +19,7 @@ import (
 // history is a night in which a run and the voters once gave two writers, lost a row, or never ended.
 type history struct {
 	name    string
-	needs   protection // the rule without which it fails
+	needs   protection // the rule without which it fails; "" if each of two rules suffices
 	engine  database.Engine
 	request Request
 	after   time.Duration
@@ -41,6 +41,9 @@ var (
 		{call: "start", number: 1, effect: "cut", node: "edge-a", length: 30 * time.Second},
 		{call: "reverse", number: 1, effect: "crash", length: 25 * time.Second},
 	}
+	// A voter that sees the new primary keeps the fence for that reason too.
+	unseenTarget = append(slices.Clone(cutVoterAndCrashedOwner),
+		fault{call: "start", number: 1, effect: "miss", node: "edge-a", site: "remote", length: 30 * time.Second})
 )
 
 var histories = []history{
@@ -67,8 +70,10 @@ var histories = []history{
 	{"pending promotion", withoutPendingClaims, database.PostgreSQL, toRemote, 2965 * ms, pendingPromotion},
 	{"pending promotion, later request", withoutPendingClaims, database.PostgreSQL, toRemote, 6965 * ms, pendingPromotion},
 	{"pending promotion, failover", withoutPendingClaims, database.PostgreSQL, failoverToRemote, 6965 * ms, pendingPromotion},
-	{"cut voter, switchover", withoutMajorityToOpen, database.MariaDB, toRemote, 0, cutVoterAndCrashedOwner},
-	{"cut voter, failover", withoutMajorityToOpen, database.MariaDB, failoverToRemote, 0, cutVoterAndCrashedOwner},
+	{"cut voter, switchover", "", database.MariaDB, toRemote, 0, cutVoterAndCrashedOwner},
+	{"cut voter, failover", "", database.MariaDB, failoverToRemote, 0, cutVoterAndCrashedOwner},
+	{"unseen target, switchover", withoutMajorityToOpen, database.MariaDB, toRemote, 0, unseenTarget},
+	{"unseen target, failover", withoutMajorityToOpen, database.MariaDB, failoverToRemote, 0, unseenTarget},
 }
 
 func (h history) play(t *testing.T, without protection) *world {
@@ -112,6 +117,9 @@ func TestHistoriesNeedTheirRules(t *testing.T) {
 	tier.Soak(t, time.Minute)
 histories:
 	for _, h := range histories {
+		if h.needs == "" {
+			continue
+		}
 		for range 10 {
 			if w := h.play(t, h.needs); len(w.violations) > 0 {
 				t.Logf("%s: %s", h.name, w.violations[0])

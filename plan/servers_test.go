@@ -75,7 +75,7 @@ func (p *process) newClient() *databasetest.Client {
 	return &databasetest.Client{
 		Set: p.w.Set, Name: string(p.Name), Do: p.do, Pause: p.pause, Delay: p.w.delay, Alive: func() bool { return p.process == p },
 		Reaches: func(id policy.SiteID) bool {
-			return past(p.blindUntil) && p.w.sites[id].off.IsZero() && p.w.linked(p.Site, id)
+			return past(p.blindUntil) && past(p.misses[id]) && p.w.sites[id].off.IsZero() && p.w.linked(p.Site, id)
 		},
 	}
 }

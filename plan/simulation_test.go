@@ -152,6 +152,8 @@ func (w *world) trigger(p *process, call string) {
 			w.node(cmp.Or(f.node, p.Name)).cutUntil = until
 		case "blind":
 			p.blindUntil = until
+		case "miss":
+			w.node(f.node).misses = map[policy.SiteID]time.Time{f.site: until}
 		case "isolate":
 			at.cutUntil = until
 		case "restart":

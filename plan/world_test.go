@@ -97,8 +97,9 @@ type node struct {
 	process *process                    // nil while it is down
 
 	downUntil, frozenUntil time.Time
-	cutUntil               time.Time // it reaches no other node
-	blindUntil             time.Time // it reaches no server
+	cutUntil               time.Time                   // it reaches no other node
+	blindUntil             time.Time                   // it reaches no server
+	misses                 map[policy.SiteID]time.Time // until when it does not reach single servers
 	otherAnswers           bool
 	registers              map[string]register.Register // its last copy
 }
