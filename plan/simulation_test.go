@@ -321,7 +321,13 @@ func (w *world) start(ctx context.Context, r *Runner, q Request) (Run, error) {
 // accepts no writes, it is switched off. A rollback without quorum is never confirmed.
 func (w *world) attend(ctx context.Context, r *Runner, run Run) {
 	if !run.Moved.IsZero() || run.State != Running && run.State != Paused && run.State != Requested {
-		w.locked(w.repair)
+		w.locked(func() {
+			// The guide asks to check the target first: no program can fence a server in the moment of its start.
+			undecided := run.State == RollingBack && w.sites[run.To].Writable()
+			if !undecided {
+				w.repair()
+			}
+		})
 	}
 	for _, a := range r.Alarms(ctx) {
 		c := Command{Run: run.ID, Action: "resume", Author: "ann"}
@@ -485,6 +491,13 @@ func TestSchedules(t *testing.T) {
 // TestIsolatedFailoverIsNotRolledBack lets a node at the source take over a failover that its isolated target has completed.
 func TestIsolatedFailoverIsNotRolledBack(t *testing.T) {
 	if w := simulate(t, randomSchedule(218841785), nil, thereAndBack); len(w.violations) > 0 {
+		t.Error(w.report())
+	}
+}
+
+// TestRollbackBesideAPromotedTarget lets a returning first owner obey an abort, while the second one has promoted the target.
+func TestRollbackBesideAPromotedTarget(t *testing.T) {
+	if w := simulate(t, randomSchedule(431725452), nil, thereAndBack); len(w.violations) > 0 {
 		t.Error(w.report())
 	}
 }
