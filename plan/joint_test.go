@@ -255,6 +255,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"no record of the first owner has spread":                149638311,
 		"the target follows a former primary":                    201000960,
 		"the voters promote the target of a taken-over failover": 149637547,
+		"the owner crashes during a withdrawal":                  312003556,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -70,7 +70,10 @@ func decide(v view) decision {
 	d.cause = v.failure(d.primary)
 	// A successor that has served needs no rescue. Its fence may be that of a later run.
 	fencedSince := v.members[d.primary].served && v.members[d.primary].fenced()
-	d.rescues = d.cause == NoReply || d.cause == NoFlush || v.replaces(d.primary) && !fencedSince
+	// A switchover that gives up its target claims its source. That replaces no primary, and the run lifts its own fence.
+	withdrawn := v.switching && v.members[d.primary].Role == database.Primary
+	succeeds := v.replaces(d.primary) && !fencedSince && !withdrawn
+	d.rescues = d.cause == NoReply || d.cause == NoFlush || succeeds
 	if d.rescues && v.yields { // the run can't continue without its primary
 		v.held = false
 	}

@@ -127,6 +127,7 @@ func (o *owner) readFacts(ctx context.Context) {
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
 	f.yields, f.unknownRun = err == nil && record.Move.Yields, record.Move.Unknown
 	f.refences = err == nil && record.Move.FencesReverted()
+	f.switching = record.Unclaimed && record.Move.WithinPair && record.Move.Promoting
 	f.sameData = record.Run == "" || record.Move.WithinPair
 	f.reverted, f.diverged, f.promoted = record.Reverted, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {

@@ -41,6 +41,7 @@ type facts struct {
 	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
 	replaced   []policy.SiteID    // whose members do not follow it yet
 	promoted   time.Time          // start of that promotion; zero if there was none
+	switching  bool               // a switchover has recorded its target, and has not promoted it yet
 	sameData   bool               // that promotion has chosen a replica of the pair, and no server that an operator has named
 	reverted   *replicaset.Revert // nil unless the position of the primary went back
 	diverged   []policy.SiteID    // members that need a full copy
