@@ -107,8 +107,20 @@ func (v view) unreachable(site policy.SiteID) bool {
 func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
 	outage, target := v.outage(d)
 	if outage == "" {
-		o.outageSeen = time.Time{}
+		o.outageSeen, o.contested = time.Time{}, nil
 		return
+	}
+	failed := o.lastError(target)
+	switch site := v.takenAway(d); {
+	case outage == Contested: // no voter may be trying to open it
+		o.contested = staysFenced(site, "follows "+v.members[site].Follows)
+	case errors.Is(failed, errStaysFenced):
+		o.contested = failed
+	case !v.mayHaveMoved(d):
+		o.contested = nil
+	}
+	if o.contested != nil { // later attempts can fail for other reasons, or end
+		outage, failed = Contested, o.contested
 	}
 	if o.outageSeen.IsZero() {
 		o.outageSeen, o.outageBegan = now, now.Add(-v.own.Members[d.primary].Silent)
@@ -116,20 +128,15 @@ func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
 	if !d.stuck && now.Sub(o.outageSeen) < obstacleDelay {
 		return
 	}
-	s.Down, s.Outage, s.Target = o.outageBegan, outage, target
-	if outage == Contested { // no voter may be trying to open it
-		site := v.takenAway(d)
-		s.Error = staysFenced(site, "follows "+v.members[site].Follows).Error()
-		return
-	}
+	s.Down, s.Outage, s.Target, s.Error = o.outageBegan, outage, target, errorText(failed)
+}
+
+// lastError returns the error of this voter's attempts to claim or open a member, or nil. errStaysFenced comes first.
+func (o *owner) lastError(site policy.SiteID) (err error) {
 	for _, verb := range []verb{toOpen, toClaim} {
-		at := o.attempts[action{verb, target}]
-		if at == nil || at.err == nil {
-			continue
-		}
-		s.Error = at.err.Error()
-		if errors.Is(at.err, errStaysFenced) {
-			s.Outage = Contested
+		if at := o.attempts[action{verb, site}]; at != nil && at.err != nil && !errors.Is(err, errStaysFenced) {
+			err = at.err
 		}
 	}
+	return err
 }

@@ -67,6 +67,7 @@ type owner struct {
 	sentAt   time.Time
 
 	outageSeen, outageBegan time.Time // outageSeen is zero while the primary serves writes
+	contested               error     // the last sign of an unrecorded failover during the outage; nil if there is none
 }
 
 // attempt is the progress of an action.
