@@ -44,7 +44,7 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 	if suspect := m.former || m.needsRebuild && m.Database.Engine.WritableReplicas; !suspect || m.Err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
-	if r.run.without(m.instance()) { // its log has parted from that of the source before this run
+	if m.former && r.run.without(m.instance()) { // its log has parted from that of the source before this run
 		m.unsearched = true
 		return true
 	}
