@@ -66,6 +66,9 @@ func (r *databases) withdraw(ctx context.Context, s replicaSet) error {
 	if err != nil || !source.Is(database.Primary) || s.target.Is(database.Primary) || last.Run != "" && r.run.overtaken(s.Database, last) {
 		return err
 	}
+	if source.reverted { // only the target has all acknowledged commits
+		return nil
+	}
 	now, err := r.cluster.Members.ReadRegister(ctx, s.Name)
 	// After QuietTime, a failover at an isolated target may have promoted it without a claim.
 	lost := s.target.Err != nil && time.Since(r.run.Blocked) < database.QuietTime-2*replicaset.RegisterTimeout
