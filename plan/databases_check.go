@@ -238,7 +238,7 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	if !last.Since.IsZero() && (m.replaced(all) || missedPromotion) {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: last.Since.Truncate(time.Second)}
 	}
-	if site := r.unrecordedPrimary(m); site != "" { // the lag behind that one is unknown
+	if site := r.unrecordedPrimary(m, last); site != "" { // the lag behind that one is unknown
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured, Sites: []policy.SiteID{site}}
 	}
 	if err != nil || !m.replaced(all) {
@@ -253,7 +253,7 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 
 // unrecordedPrimary returns the member of a pair that the register lets run alone, if a target has the data of the other
 // primary; otherwise "". The record of that promotion may not have left its site.
-func (r *databases) unrecordedPrimary(m *member) policy.SiteID {
+func (r *databases) unrecordedPrimary(m *member, last replicaset.Primary) policy.SiteID {
 	now := r.cluster.Members.Get(m.Database.Name)
 	if now.State != register.Claimed || !m.Database.Paired(now.Site) || now.Site == m.Site {
 		return ""
@@ -262,6 +262,9 @@ func (r *databases) unrecordedPrimary(m *member) policy.SiteID {
 	former := s.at(s.Failover.Other(now.Site))
 	isFormer := m.Site == former.Site && r.run.Database == "" // for a run within the pair, see withoutBound
 	hasFormerData := former.Is(database.Primary) && (isFormer || m.follows(former))
+	if former.Err != nil && last.Site != now.Site { // the lag may have been measured after that primary had returned
+		hasFormerData = r.newestLag(s.Name).Member(string(former.Site)).Role == database.Primary
+	}
 	if !hasFormerData || s.at(now.Site).Is(database.Replica) {
 		return ""
 	}
