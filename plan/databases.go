@@ -118,6 +118,7 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 	for _, m := range r.members.list {
 		m.differs = slices.Contains(all.primaries[m.Database.Name].Diverged, m.Site)
 		m.claimed = r.claimedByVoters(m, all)
+		m.superseded = r.supersededByVoters(m)
 	}
 	return all, err
 }
@@ -148,10 +149,10 @@ func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
 		}
 	}
 	primary, err := database.CurrentPrimary(observed)
-	if primaries(err) > 1 { // a former primary that never replicates stays fenced
+	if primaries(err) > 1 { // these former primaries stay fenced
 		primary, err = database.CurrentPrimary(slices.DeleteFunc(observed, func(o database.Observed) bool {
 			m := s.at(policy.SiteID(o.Name))
-			return m.RestoreOnly && !m.State.Writable
+			return (m.RestoreOnly || m.superseded) && !m.State.Writable
 		}))
 	}
 	if err != nil {

@@ -24,6 +24,7 @@ type member struct {
 	rejoin       *replicaset.Rejoin
 	differs      bool  // the record says that only a full copy makes it a replica
 	claimed      bool  // see claimedByVoters
+	superseded   bool  // see supersededByVoters
 	former       bool  // it was a primary, and is no replica yet
 	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
 	copying      bool  // the rebuild program runs

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -236,7 +235,9 @@ func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error)
 	if err != nil || !r.run.Planned() || s.target.follows(source) || source.reverted {
 		return nil
 	}
-	if s.target.State.Stopped != "" && s.target.State.Follows != source.Session.Address() {
+	followsFormer := slices.ContainsFunc(s.others, func(m *member) bool { return m.superseded && s.target.follows(m) })
+	upstreamLost := s.target.State.Stopped != "" && s.target.State.Follows != source.Session.Address()
+	if followsFormer || upstreamLost {
 		failed = s.target.Session.Follow(ctx, source.Session.Address())
 	}
 	for _, m := range s.others {
@@ -257,7 +258,7 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	if err != nil {
 		return err
 	}
-	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: cmp.Or(r.run.Precedence, r.run.Started), Unclaimed: s.Failover != nil}
+	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: r.run.recordTime(s.Database), Unclaimed: s.Failover != nil}
 	if last := all.primaries[s.Name]; last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted() { // too late for a rollback
 		next.Started = last.Next()
 	}

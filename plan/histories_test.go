@@ -207,6 +207,24 @@ func TestLossBesideAClaimIsUnknown(t *testing.T) {
 	}
 }
 
+// TestPromotionThatARunHasMissed cuts city-b off with the record of its promotion, which is later than the start of the run.
+// The record arrives when the operator switches that site on again.
+func TestPromotionThatARunHasMissed(t *testing.T) {
+	tier.Soak(t, time.Minute, tier.AlsoTest)
+	for _, q := range []Request{toRemote, failoverToRemote} {
+		for _, engine := range database.Engines() {
+			for i := range tier.Size(1, 10) {
+				n := randomJointNight(315000306)
+				n.request, n.engine, n.after = q, engine, (4700+time.Duration(i)*100)*ms
+				if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+					t.Errorf("%s: %s", q.Kind, w.report())
+					break
+				}
+			}
+		}
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -103,7 +104,7 @@ func (r *databases) assessHold(ctx context.Context, s replicaSet, all records, a
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("the unknown run %s holds %s", holder, s.Name), "see pharos databases"))
 	}
 	if reason := r.unfinishedClaim(s); reason != "" {
-		a.obstacles = append(a.obstacles, words.NewObstacle(reason, "wait for its end, see pharos databases"))
+		a.obstacles = append(a.obstacles, words.NewObstacle(reason, "see pharos databases"))
 	}
 }
 
@@ -127,10 +128,17 @@ func (r *databases) unfinishedClaim(s replicaSet) string {
 	if err != nil || !s.Database.Paired(source.Site) { // in another metro, the register may be out of date
 		return ""
 	}
-	if !now.Pending || now.Site == source.Site {
+	otherClaimed := now.State == register.Claimed && s.Database.Paired(now.Site) && now.Site != source.Site
+	switch {
+	case !otherClaimed:
+		return ""
+	case now.Pending:
+		return fmt.Sprintf("the automatic promotion of %s at %s has not ended", s.Name, now.Site)
+	case s.at(now.Site).follows(source): // a working pair outranks the register
 		return ""
 	}
-	return fmt.Sprintf("the automatic promotion of %s at %s has not ended", s.Name, now.Site)
+	// The record of that promotion may not have left its site, and the source lacks the commits since.
+	return fmt.Sprintf("the voters have chosen %s as the primary of %s, expected %s", now.Site, s.Name, source.Site)
 }
 
 // checkClaims is futile if a database has an unfinished claim, and met otherwise.
@@ -141,6 +149,17 @@ func (r *databases) checkClaims() Condition {
 		}
 	}
 	return Condition{Met: true}
+}
+
+// supersededByVoters reports whether the voters have promoted the partner of a member when it was too late for a rollback.
+// That partner is then the source of the run.
+func (r *databases) supersededByVoters(m *member) bool {
+	leavesPair := m.Database.Paired(m.Site) && !m.Database.Paired(r.run.To)
+	if !leavesPair || r.run.Promoting.IsZero() {
+		return false
+	}
+	now := r.cluster.Members.Get(m.Database.Name)
+	return now.State == register.Claimed && now.Site == m.Database.Failover.Other(m.Site)
 }
 
 // claimedByVoters reports whether an automatic promotion of a member can take effect at any time.

@@ -46,6 +46,22 @@ func (r *Run) overtaken(d *Database, last replicaset.Primary) bool {
 	return d.Paired(last.Site) && last.Run != r.ID && last.Started.After(cmp.Or(r.Precedence, r.Started))
 }
 
+// recordTime returns the time that ranks the record of the primary which a run stores. Until an operator has confirmed
+// that the members of a pair accept no writes, the voters can promote one, and that record can arrive at any later time.
+func (r *Run) recordTime(d *Database) time.Time {
+	at := cmp.Or(r.Precedence, r.Started)
+	if d.Paired(r.To) { // the register orders these promotions
+		return at
+	}
+	inPair := func(s Statement) bool { return s.Object == d.Name && d.Paired(s.Site) }
+	for _, c := range r.Confirmed {
+		if slices.ContainsFunc(c.Statements, inPair) && c.At.After(at) {
+			at = c.At
+		}
+	}
+	return at
+}
+
 // failedOver returns the reason why a run must not continue after a promotion in a pair, or "". A
 // rescue continues if that has promoted its own target.
 func (r records) failedOver(run *Run, p Plan) string {

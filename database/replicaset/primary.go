@@ -18,7 +18,7 @@ type Primary struct {
 	Database string          `json:"database"`
 	Site     policy.SiteID   `json:"site"`     // "" if there is no valid record
 	Run      string          `json:"run"`      // "" if the run was rolled back, or the promotion was automatic
-	Started  time.Time       `json:"started"`  // start of the run: the record of the latest run wins
+	Started  time.Time       `json:"started"`  // start of the run, or its confirmation that the pair is off: the latest wins
 	Version  uint16          `json:"version"`  // number of this record within the run
 	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
 	// Since is the time of the claim of an automatic promotion; zero for a run.
