@@ -260,7 +260,7 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	}
 	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: r.run.recordTime(s.Database), Unclaimed: s.Failover != nil}
 	if last := all.primaries[s.Name]; last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted() { // too late for a rollback
-		next.Started = last.Next()
+		next.Started = slices.MaxFunc([]time.Time{next.Started, last.Next()}, time.Time.Compare)
 	}
 	if err := r.cluster.Members.RecordPromotion(ctx, s.Database, next, r.run.Author); err != nil {
 		return err
