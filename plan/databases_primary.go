@@ -134,6 +134,8 @@ func (r records) move(database, holder string) (m replicaset.Move) {
 	last := r.primaries[database]
 	if run, err := r.find(last.Run); err == nil {
 		m.Promoting, m.RolledBack, m.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
+		searched := slices.Contains(run.Searched, database) || run.restoresDatabase(database) // a restore compares before it installs
+		m.Unsearched = run.Planned() && run.State == Partial && !searched
 		m.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
 	}
 	return m

@@ -260,6 +260,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"a replica with a write of its own returns":              317000976,
 		"the voters promote when it is too late for a rollback":  317001504,
 		"the source of a withdrawal is reverted":                 317001608,
+		"a write passes the fence, and protect is aborted":       322001302,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -23,7 +23,9 @@ const ErrantInterval = 30 * time.Second
 func (g *Guard) watchErrant(ctx context.Context) {
 	for supervise.Sleep(ctx, ErrantInterval) {
 		for _, db := range g.Databases() {
-			if r, err := g.Cluster.Read(ctx, db.Name); err != nil || !db.Engine.WritableReplicas || r.Move.Blocks {
+			r, err := g.Cluster.Read(ctx, db.Name)
+			possible := db.Engine.WritableReplicas || r.Move.Unsearched && len(r.Replaced) > 0
+			if err != nil || !possible || r.Move.Blocks {
 				g.errant.Delete(db.Name)
 			} else {
 				g.errant.Store(db.Name, g.findErrant(ctx, &db, r))
@@ -47,7 +49,14 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*RequestTimeout)
 	defer cancel()
-	for _, m := range replicas {
+	suspect := func(m *Member) bool {
+		former := m.Is(database.Primary) && slices.Contains(r.Replaced, m.Site)
+		return m.Is(database.Replica) && db.Engine.WritableReplicas || former && r.Move.Unsearched
+	}
+	for _, m := range all {
+		if !suspect(m) {
+			continue
+		}
 		// The voters search the replica of a pair. The transactions of a former primary stop it until its rebuild.
 		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Move.Run != "" || db.Paired(r.Site))
 		if db.Paired(m.Site) && db.Paired(primary.Site) || m.State.Stopped != "" && rejoins {
@@ -64,6 +73,9 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 			Code: policy.AlarmErrantTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
 			Title: fmt.Sprintf("%s at %s has transactions that %s lacks (%s)", db.Name, m.Site, primary.Site, found), Separator: ". ", Command: "pharos databases",
 			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
+		}
+		if m.Is(database.Primary) {
+			a.Detail = "They have passed the fence of this former primary. Copy them to the new primary before you make this server a replica"
 		}
 		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
 			a.Since = last[i].Since

@@ -109,6 +109,8 @@ type Move struct {
 	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
 	Unknown string
 	Keeps   []policy.SiteID // former primaries whose data must not be replaced yet
+	// Unsearched reports that a planned run has ended before it looked for writes that had passed its fence.
+	Unsearched bool
 
 	// These describe the run that has stored the record of the primary.
 	Promoting  bool // its promotion has begun and not ended, so it can take effect at any time
@@ -160,8 +162,8 @@ func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
 }
 
 // RecordPromotion stores that the member at next.Site replaces all others, which the nodes then fence when they
-// reach them. A run may repeat the call. It waits for all reachable nodes, and its record loses against that
-// of a later run. Any other record is that of a claim, and follows the stored record whatever the clocks show.
+// reach them. A run may repeat the call. It waits for all reachable nodes, and its record loses against one
+// with a later Started. Any other record is that of a claim, and follows the stored record whatever the clocks show.
 func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next Primary, author string) error {
 	last, err := c.Read(ctx, db.Name)
 	if err != nil {
