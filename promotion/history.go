@@ -24,6 +24,8 @@ type history struct {
 	// confirmed is PairState.Confirmed at the first check that found the revert set; nil before that check.
 	confirmed *string
 	wasFenced bool // since it went back
+	// wasOpen reports that it has accepted writes since it went back, and still has that log. A rebuild keeps a server fenced.
+	wasOpen bool
 
 	served bool // it was seen open as a primary, and not as a replica since
 
@@ -116,7 +118,9 @@ func (h *history) noteEffects(c, replica check) {
 	if h.revert == nil || c.Role != database.Primary {
 		return
 	}
-	h.confirmed, h.wasFenced = cmp.Or(h.confirmed, new(c.pair.Confirmed)), h.wasFenced || c.fenced()
+	h.confirmed = cmp.Or(h.confirmed, new(c.pair.Confirmed))
+	h.wasFenced = h.wasFenced || c.fenced()
+	h.wasOpen = h.wasOpen || !c.fenced()
 	connects, overwrites := c.pair.Reaches(c.Written, replica.Applied)
 	next := *h.revert
 	gotConfirmation := connects || *h.confirmed != c.pair.Confirmed
@@ -128,6 +132,9 @@ func (h *history) noteEffects(c, replica check) {
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c, before check) {
 	h.served, h.inherited = false, nil
+	if c.answered.Sub(before.answered) > checkExpiry { // it may have been rebuilt meanwhile
+		h.wasOpen = false
+	}
 	if before.Role == database.Primary {
 		h.suspectRevert(site, c.Received, before.Written)
 	}
@@ -145,7 +152,8 @@ func (h *history) followReplica(site policy.SiteID, c, before check) {
 
 // forget makes the next position of a primary the start of its history.
 func (h *history) forget() {
-	h.durable, h.revert, h.suspected, h.confirmed, h.wasFenced = nil, nil, nil, nil, false
+	h.durable, h.revert, h.suspected, h.confirmed = nil, nil, nil, nil
+	h.wasFenced, h.wasOpen = false, false
 }
 
 // recognize returns an error unless a session is on the primary of a check, with all its data. A server can be
@@ -175,7 +183,8 @@ func (o *owner) followRecord(v *view) {
 				m.identity = ""
 			}
 			chosen := promoted && site == v.recorded
-			demoted := m.Role == database.Replica && site != v.register.Site
+			// Another voter may have made it a replica with SQL, before this one could record its revert.
+			demoted := m.Role == database.Replica && site != v.register.Site && !m.wasOpen
 			// A rebuild that may reuse the data of the member still needs the evidence.
 			copied := slices.Contains(v.diverged, site) || slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
 			switch {
