@@ -24,7 +24,7 @@ func (g *Guard) watchErrant(ctx context.Context) {
 	for supervise.Sleep(ctx, ErrantInterval) {
 		for _, db := range g.Databases() {
 			r, err := g.Cluster.Read(ctx, db.Name)
-			possible := db.Engine.WritableReplicas || r.Move.Unsearched && len(r.Replaced) > 0
+			possible := db.Engine.WritableReplicas || len(r.Move.Unsearched) > 0 && len(r.Replaced) > 0
 			if err != nil || !possible || r.Move.Blocks {
 				g.errant.Delete(db.Name)
 			} else {
@@ -51,7 +51,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 	defer cancel()
 	suspect := func(m *Member) bool {
 		former := m.Is(database.Primary) && slices.Contains(r.Replaced, m.Site)
-		return m.Is(database.Replica) && db.Engine.WritableReplicas || former && r.Move.Unsearched
+		return m.Is(database.Replica) && db.Engine.WritableReplicas || former && slices.Contains(r.Move.Unsearched, m.Site)
 	}
 	for _, m := range all {
 		if !suspect(m) {
@@ -75,7 +75,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
 		}
 		if m.Is(database.Primary) {
-			a.Detail = "They have passed the fence of this former primary. Copy them to the new primary before you make this server a replica"
+			a.Detail = "They were committed on this former primary. Copy them to the new primary before you make this server a replica"
 		}
 		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
 			a.Since = last[i].Since

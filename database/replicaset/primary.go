@@ -109,8 +109,8 @@ type Move struct {
 	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
 	Unknown string
 	Keeps   []policy.SiteID // former primaries whose data must not be replaced yet
-	// Unsearched reports that a planned run has ended before it looked for writes that had passed its fence.
-	Unsearched bool
+	// Unsearched has the sources of a planned run that has ended before it looked for writes which had passed its fence.
+	Unsearched []policy.SiteID
 
 	// These describe the run that has stored the record of the primary.
 	Promoting  bool // its promotion has begun and not ended, so it can take effect at any time
