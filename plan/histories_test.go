@@ -225,6 +225,37 @@ func TestPromotionThatARunHasMissed(t *testing.T) {
 	}
 }
 
+// TestOwnersOfOneTerm lets two nodes take a switchover over. The records of the first, which has fenced the source,
+// arrive before or after the second has rolled the run back.
+func TestOwnersOfOneTerm(t *testing.T) {
+	for _, unheard := range []time.Duration{0, 4200 * ms, 5 * time.Second, 12 * time.Second} {
+		n := randomJointNight(331001868)
+		n.faults = append(n.faults, fault{call: "fence", number: 1, effect: "cut", length: unheard})
+		if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+			t.Errorf("after %s: %s", unheard, w.report())
+		}
+	}
+}
+
+// TestFailoverThatWasRepeated lets the record of a failover arrive after a second one has promoted the same member.
+func TestFailoverThatWasRepeated(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(ctx context.Context, w *world) []string {
+			r, q := w.console(), within(Failover, "city-b")
+			_, first, _ := r.newRun(ctx, r.config(), q)
+			first.ID, first.Owner, first.Term = "orders-1", "edge-b", 1
+			time.Sleep(time.Second)
+			w.execute(ctx, q)
+			if err := storeRecord(ctx, r.cluster, policy.KindRun, first.ID, first, first.rank(), "", "", true); err != nil {
+				t.Error(err)
+			}
+			first = w.attendToEnd(ctx, first)
+			w.judgePair("city-b")
+			return recordTexts(first)
+		}, "rolled back: orders has moved to city-b meanwhile (orders-")
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

@@ -153,14 +153,6 @@ func (m *Machine) Overtaken(reason string, now time.Time) {
 	}
 }
 
-// TargetPromoted records that the voters have promoted the target of a run within a pair. If the run
-// has paused because that target might be open, this doubt has ended.
-func (m *Machine) TargetPromoted(reason string, now time.Time) {
-	if m.State == Paused && m.Step == StepCheck && m.targetMayBeOpen() {
-		m.rollBack(reason, now)
-	}
-}
-
 // Next returns the next task.
 func (m *Machine) Next(now time.Time) Task {
 	m.limitOutage(now)

@@ -62,22 +62,14 @@ func (r *Run) recordTime(d *Database) time.Time {
 	return at
 }
 
-// failedOver returns the reason why a run must not continue after a promotion in a pair, or "". A
-// rescue continues if that has promoted its own target.
+// failedOver returns the reason why a run must not continue after a promotion in a pair, or "".
 func (r records) failedOver(run *Run, p Plan) string {
 	for _, d := range p.Databases {
-		if last := r.primaries[d.Name]; run.overtaken(&d, last) && (run.Planned() || last.Site != run.To) {
+		last := r.primaries[d.Name]
+		// A rescue completes the promotion of its own target by the voters. It could not replace the record of a later run.
+		completes := !run.Planned() && last.Site == run.To && last.Run == ""
+		if run.overtaken(&d, last) && !completes {
 			return movedMeanwhile(last) + ": see pharos databases"
-		}
-	}
-	return ""
-}
-
-// targetPromoted returns the reason why a run within a pair is needless after a promotion of its own target, or "".
-func (r records) targetPromoted(run *Run, p Plan) string {
-	for _, d := range p.Databases {
-		if last := r.primaries[d.Name]; d.Name == run.Database && run.overtaken(&d, last) && last.Site == run.To {
-			return movedMeanwhile(last)
 		}
 	}
 	return ""

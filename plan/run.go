@@ -129,7 +129,7 @@ type Run struct {
 	Owner policy.NodeID `json:"owner"`
 	// Term increases when another node continues the run. The record with the highest term wins.
 	Term    uint32       `json:"term"`
-	Version uint32       `json:"version"`          // number of this record within the term
+	Version uint32       `json:"version"`          // orders the records of a term
 	Command policy.Stamp `json:"command,omitzero"` // newest command that was carried out
 
 	// Sequence has all steps of the run, in order. The first step only checks, and changes nothing.
@@ -272,6 +272,29 @@ func (r *Run) ownersTerm() uint32 { return max(r.Term, 1) }
 
 // rank orders the records of a run.
 func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
+
+// Two nodes that are cut off from each other can take a run over in the same term. The record of the one that has
+// changed the servers must win, so the version jumps after such a change.
+const (
+	reopenedVersion = 1 << 28
+	promotedVersion = 2 << 28
+)
+
+// nextVersion returns the version of the next record.
+func (r *Run) nextVersion() uint32 {
+	switch {
+	case r.promoted():
+		return max(r.Version+1, promotedVersion)
+	case r.Reopened:
+		return max(r.Version+1, reopenedVersion)
+	}
+	return r.Version + 1
+}
+
+// supersedes reports whether a stored record ends the work of an owner in a term.
+func (r *Run) supersedes(owner policy.NodeID, term uint32) bool {
+	return r.Term > term || r.Term == term && r.Owner != owner
+}
 
 // promoted reports whether the step promote is complete.
 func (r *Run) promoted() bool {

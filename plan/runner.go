@@ -51,11 +51,6 @@ type driver struct {
 	done chan struct{}
 }
 
-// superseded reports whether the record of a run names another owner than this driver of a node.
-func (d *driver) superseded(run Run, node policy.NodeID) bool {
-	return run.Term > d.term || run.Term == d.term && run.Owner != node
-}
-
 // New returns a runner that does nothing until Run.
 func New(cfg Config, cluster Cluster, log *slog.Logger) *Runner {
 	cluster.decoded = &decodedEntries{}
@@ -153,7 +148,7 @@ func (r *Runner) owns(ctx context.Context, run *Run) error {
 	suspended := time.Since(r.ticked) > database.LockExpiry
 	r.mu.Unlock()
 	all, err := readRecords(ctx, r.cluster)
-	if now, e := all.find(run.ID); err == nil && e == nil && now.Term > run.Term {
+	if now, e := all.find(run.ID); err == nil && e == nil && now.supersedes(run.Owner, run.Term) {
 		err = fmt.Errorf("node %s continues the run", now.Owner)
 	}
 	if suspended {
@@ -169,7 +164,7 @@ func (r *Runner) follow(ctx context.Context, all records) {
 		r.mu.Lock()
 		d := r.driven[run.ID]
 		r.mu.Unlock()
-		if d != nil && d.superseded(run, cfg.Node) {
+		if d != nil && run.supersedes(cfg.Node, d.term) {
 			d.stop()
 			<-d.done
 			d = nil
@@ -268,9 +263,6 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if reason := all.failedOver(&m.Run, plan); reason != "" {
 		m.Overtaken(reason, time.Now())
 	}
-	if reason := all.targetPromoted(&m.Run, plan); reason != "" {
-		m.TargetPromoted(reason, time.Now())
-	}
 	if other := all.earlier(m.Run, r.config()); other != "" {
 		m.Collides(other)
 	}
@@ -285,7 +277,7 @@ func (r *Runner) save(ctx context.Context, m *Machine, log *slog.Logger) error {
 	if !m.changed(time.Now()) {
 		return nil
 	}
-	m.Version++
+	m.Version = m.nextVersion()
 	err := storeRecord(ctx, r.cluster, policy.KindRun, m.ID, m.Run, m.rank(), m.Author, m.Reason, false)
 	if err != nil {
 		log.Error("can't store the state of the run", "error", err)

@@ -37,7 +37,9 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	found.obstacles, found.warnings = append(found.obstacles, compared.obstacles...), append(found.warnings, compared.warnings...)
 	all := s.obstacles(ctx, status, found)
-	arrived := !found.elsewhere && !s.unprotected(ctx)
+	// Within a pair, an earlier owner or the voters may have opened the target without a record. The run completes that.
+	completes := s.run.Database != "" && s.run.targetMayBeOpen()
+	arrived := !found.elsewhere && !completes && !s.unprotected(ctx)
 	if arrived {
 		there := fmt.Sprintf("%s already runs at %s", s.run.Objects(), s.run.To)
 		all = []words.Obstacle{words.NewObstacle(there, "to return, run "+s.run.reverse().command()).VitalIf(true)}
