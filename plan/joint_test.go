@@ -263,6 +263,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"a write passes the fence, and protect is aborted":       322001302,
 		"only an isolated voter has seen a revert":               331002766,
 		"the voters promote that target without a record":        331002769,
+		"the owner crashes just after a rollback":                351003226,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {

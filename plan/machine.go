@@ -47,13 +47,14 @@ type Machine struct {
 	handsOver              bool // the target belongs to the pair of a database
 
 	// The other fields are not stored. Another owner begins with their zero values.
-	apply    bool      // the change of the current step is next
-	deferred bool      // the last check has found that other runs come first
-	failure  string    // error of the last change; "" if it succeeded
-	next     time.Time // earliest time of the next task
-	pause    time.Duration
-	deadline time.Time // of the current step; zero before its first check
-	undo     int       // index of the step that is reverted next, in a rollback
+	apply     bool      // the change of the current step is next
+	deferred  bool      // the last check has found that other runs come first
+	failure   string    // error of the last change; "" if it succeeded
+	next      time.Time // earliest time of the next task
+	pause     time.Duration
+	deadline  time.Time // of the current step; zero before its first check
+	undo      int       // index of the step that is reverted next, in a rollback
+	announced bool      // the other nodes were told of that rollback
 
 	stored   Run // the record at the last call of saved
 	storedAt time.Time
@@ -377,7 +378,8 @@ func (m *Machine) rollBack(reason string, now time.Time) {
 		r.Result, r.Ended = "failed", now
 	}
 	m.State, m.Problem, m.Question, m.Awaits = RollingBack, reason, nil, nil
-	m.undo, m.next, m.pause = m.lastStep(), time.Time{}, 0
+	m.undo, m.announced = m.lastStep(), false
+	m.next, m.pause = time.Time{}, 0
 }
 
 // Reverted records the attempt to revert a step. It is repeated until it succeeds.

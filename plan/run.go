@@ -273,10 +273,10 @@ func (r *Run) ownersTerm() uint32 { return max(r.Term, 1) }
 // rank orders the records of a run.
 func (r *Run) rank() uint64 { return uint64(r.Term)<<32 | uint64(r.Version) }
 
-// Two nodes that are cut off from each other can take a run over in the same term. The record of the one that has
-// changed the servers must win, so the version jumps after such a change.
+// Two nodes that are cut off from each other can take a run over in the same term. The record of the one that
+// opens a server must win, so the version jumps with a rollback, and further after a promotion.
 const (
-	reopenedVersion = 1 << 28
+	rollbackVersion = 1 << 28
 	promotedVersion = 2 << 28
 )
 
@@ -285,8 +285,8 @@ func (r *Run) nextVersion() uint32 {
 	switch {
 	case r.promoted():
 		return max(r.Version+1, promotedVersion)
-	case r.Reopened:
-		return max(r.Version+1, reopenedVersion)
+	case r.Planned() && r.State == RollingBack:
+		return max(r.Version+1, rollbackVersion)
 	}
 	return r.Version + 1
 }

@@ -277,8 +277,12 @@ func (r *Runner) save(ctx context.Context, m *Machine, log *slog.Logger) error {
 	if !m.changed(time.Now()) {
 		return nil
 	}
+	// Without the record of a rollback, the next owner would continue with a source that is open again.
+	// Writes are blocked, so the owner waits for the other nodes only once.
+	announces := m.State == RollingBack && m.mayBeFenced() && !m.announced
+	m.announced = m.announced || announces
 	m.Version = m.nextVersion()
-	err := storeRecord(ctx, r.cluster, policy.KindRun, m.ID, m.Run, m.rank(), m.Author, m.Reason, false)
+	err := storeRecord(ctx, r.cluster, policy.KindRun, m.ID, m.Run, m.rank(), m.Author, m.Reason, announces)
 	if err != nil {
 		log.Error("can't store the state of the run", "error", err)
 		return err

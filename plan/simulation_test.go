@@ -215,7 +215,7 @@ func (w *world) delay(call string) time.Duration {
 	return 0
 }
 
-// noteRecord adds a stored record to the history. Only a promotion stores its record everywhere.
+// noteRecord adds a stored record to the history. Only a promotion stores the record of a primary everywhere.
 func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
 	by, r := p.Name, Run{}
 	if e.Kind == policy.KindRun && json.Unmarshal(e.Value, &r) == nil {
@@ -229,7 +229,8 @@ func (w *world) noteRecord(p *process, e policy.Entry, everywhere bool) {
 	if begun := r.ID != "" && r.State != Requested && !r.State.Final(); begun && w.approvals > 1 && !(strings.Contains(r.Approvers(), "ann") && strings.Contains(r.Approvers(), "bob")) {
 		w.violate("%s is %s with the approval of %q", r.ID, r.State, r.Approvers())
 	}
-	w.promotedAlone = w.promotedAlone || everywhere && w.kind == Failover && !past(p.cutUntil)
+	promotes := everywhere && e.Kind == policy.KindPrimary
+	w.promotedAlone = w.promotedAlone || promotes && w.kind == Failover && !past(p.cutUntil)
 	w.undoneByNext = w.undoneByNext || r.Kind == Failover && r.Term > 1 && r.State == RollingBack
 }
 
