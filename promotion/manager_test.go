@@ -265,14 +265,20 @@ func TestOnlyTheOtherMemberKeepsThePairInSync(t *testing.T) {
 			})
 		}
 		simulate(t, "one voter can't reach the replica/"+engine, prepare, func(w *simulation) {
-			w.after(10*time.Second, func() { w.cut(remote, cityB) })
-			w.require("nothing is claimed", func() bool { return w.register.Token.Index == 1 })
+			w.expectNoClaim(func() { w.cut(remote, cityB) })
 		})
 	}
 	simulate(t, "no voter reaches a replica that the primary names", nil, func(w *simulation) {
-		w.after(10*time.Second, func() { w.servers[cityB].Hidden = true })
-		w.require("nothing is claimed", func() bool { return w.register.Token.Index == 1 })
+		w.expectNoClaim(func() { w.servers[cityB].Hidden = true })
 	})
+}
+
+// expectNoClaim checks that a fault does not change the register. At the start, two voters can each have released it.
+func (w *simulation) expectNoClaim(fault func()) {
+	w.t.Helper()
+	var before register.Register
+	w.after(10*time.Second, func() { before = w.register; fault() })
+	w.require("nothing is claimed", func() bool { return before.State == register.Free && w.register == before })
 }
 
 func TestPrimaryIsFencedWhileItsClaimFails(t *testing.T) {
