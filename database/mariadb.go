@@ -256,16 +256,19 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 	for _, r := range rows {
 		status[r["Variable_name"]] = r["Value"]
 	}
+	written, err := parseGTIDs(positions["written"])
+	if err != nil {
+		return State{}, err
+	}
 	if len(sources) == 0 {
-		written, err := parseGTIDs(positions["written"])
 		state := State{Role: Primary, ReadOnly: positions["closed"] == "1", Written: written}
 		state.Waiting = status["Rpl_semi_sync_master_status"] == "ON" && status["Rpl_semi_sync_master_clients"] != "0"
 		if positions["waits"] == "1" {
 			state.Required = 1
 		}
-		return state, err
+		return state, nil
 	}
-	state := State{Role: Replica, ReadOnly: positions["closed"] == "1", Confirms: status["Rpl_semi_sync_slave_status"] == "ON"}
+	state := State{Role: Replica, ReadOnly: positions["closed"] == "1", Written: written, Confirms: status["Rpl_semi_sync_slave_status"] == "ON"}
 	if state.Applied, err = parseGTIDs(positions["applied"]); err != nil {
 		return State{}, err
 	}

@@ -64,6 +64,15 @@ func WentBack(p, earlier Position) bool {
 	return !p.Covers(earlier)
 }
 
+// ReplicaWentBack is WentBack for the positions of a replica. Without its primary, a replica of PostgreSQL can show
+// an earlier timeline than before: see Server.withTimeline.
+func ReplicaWentBack(p, earlier Position) bool {
+	if wal, is := p.(WAL); is {
+		p = WAL{max(wal.Timeline, earlier.(WAL).Timeline), wal.LSN}
+	}
+	return WentBack(p, earlier)
+}
+
 // Forked reports whether two positions are on different timelines. Their order then says nothing about lost log.
 func Forked(p, other Position) bool {
 	wal, is := p.(WAL)
@@ -77,7 +86,7 @@ type State struct {
 	// of a fence or a setting.
 	ReadOnly bool
 
-	// Written is the end of a primary's log.
+	// Written is the end of the server's own log. It is nil for a replica of PostgreSQL, which has none.
 	Written Position
 	// Required is the number of replicas for which a primary is configured to wait before it confirms a commit.
 	Required int

@@ -119,6 +119,9 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 		m.differs = slices.Contains(all.primaries[m.Database.Name].Diverged, m.Site)
 		m.claimed = r.claimedByVoters(m, all)
 		m.superseded = r.supersededByVoters(m)
+		if r.run.Planned() && !r.run.promoted() { // a failover can choose that data
+			m.followRecord(all.primaries[m.Database.Name])
+		}
 	}
 	return all, err
 }

@@ -30,10 +30,11 @@ type member struct {
 	copying      bool  // the rebuild program runs
 	unfenced     error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
-	unsearched bool
-	spare      bool              // see markSpares
-	reached    database.Position // its highest position as a primary; nil at first
-	reverted   bool              // it went back from there
+	unsearched   bool
+	spare        bool              // see markSpares
+	reached      database.Position // its highest position as a primary; nil at first
+	reverted     bool              // it went back from there, or from a position that a voter has read
+	revertedFrom string            // that position
 }
 
 func (m *member) instance() Instance { return Instance{m.Database.Name, m.Site} }
@@ -42,18 +43,27 @@ func (m *member) String() string { return m.instance().String() }
 
 func (m *member) writablePrimary() bool { return m.Is(database.Primary) && m.State.Writable }
 
-// followPosition notes whether the position of a primary went back. The voters leave that to the run that holds the database.
+// followPosition notes whether the position of a primary went back.
 func (m *member) followPosition() {
-	if m.Is(database.Primary) && !m.reverted {
-		if m.reverted = m.reached != nil && database.WentBack(m.State.Written, m.reached); !m.reverted {
-			m.reached = m.State.Written
-		}
+	switch {
+	case !m.Is(database.Primary), m.reverted:
+	case m.reached != nil && database.WentBack(m.State.Written, m.reached):
+		m.reverted, m.revertedFrom = true, m.reached.String()
+	default:
+		m.reached = m.State.Written
 	}
 }
 
 // revertText describes a member that is reverted.
 func (m *member) revertText() string {
-	return fmt.Sprintf("the position of %s went back from %v", m, m.reached)
+	return fmt.Sprintf("the position of %s went back from %s", m, m.revertedFrom)
+}
+
+// followRecord adopts a revert that the voters have found. This owner may not have seen the former position.
+func (m *member) followRecord(last replicaset.Primary) {
+	if found := last.Reverted; found != nil && found.Site == m.Site && !m.reverted {
+		m.reverted, m.revertedFrom = true, found.From
+	}
 }
 
 // replaced reports whether the member is a former primary that is not a replica yet.

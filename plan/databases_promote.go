@@ -258,6 +258,9 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 	if err != nil {
 		return err
 	}
+	if found := all.primaries[s.Name].Reverted; found != nil && r.run.Planned() { // only an operator gives up that data
+		return errors.New(found.String())
+	}
 	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: r.run.recordTime(s.Database), Unclaimed: s.Failover != nil}
 	if last := all.primaries[s.Name]; last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted() { // too late for a rollback
 		next.Started = slices.MaxFunc([]time.Time{next.Started, last.Next()}, time.Time.Compare)

@@ -256,6 +256,36 @@ func TestFailoverThatWasRepeated(t *testing.T) {
 	}
 }
 
+// TestFormerPrimaryLosesItsLastCommits has no guard. Its fence could come before the first check of a voter, and
+// complete the log of the simulated server up to its former end.
+func TestFormerPrimaryLosesItsLastCommits(t *testing.T) {
+	n := randomJointNight(371049082)
+	n.without = withoutGuard
+	if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
+		t.Error(w.report())
+	}
+}
+
+// TestUndonePromotion turns the promoted member into a replica again, while all nodes restart and forget its position.
+func TestUndonePromotion(t *testing.T) {
+	for _, engine := range database.Engines() {
+		pairNight(t, engine, nil, func(ctx context.Context, w *world) []string {
+			w.locked(w.takeSnapshots)
+			w.stopServer("city-a", 8*time.Second)
+			time.Sleep(6 * time.Second)
+			w.locked(func() {
+				for _, n := range w.nodes {
+					n.downUntil = time.Now().Add(3 * time.Second)
+					n.crash()
+				}
+				w.sites["city-b"].Revert(w.sites["city-b"].snapshot)
+			})
+			time.Sleep(30 * time.Second)
+			return w.criticalAlarms(ctx)
+		}, "the position of city-b went back from its promotion")
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

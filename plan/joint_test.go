@@ -264,6 +264,14 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"only an isolated voter has seen a revert":               331002766,
 		"the voters promote that target without a record":        331002769,
 		"the owner crashes just after a rollback":                351003226,
+		"a replica still follows a reverted former primary":      361001901,
+		"the replica is reverted just before its claim":          371000056,
+		"the same, between two checks":                           371039306,
+		"the replica is reverted just after its promotion":       371057533,
+		"only a restarted voter misses that revert":              371038915,
+		"an isolated replica is reverted to a primary":           371053025,
+		"the source is reverted between two owners":              371082539,
+		"the primary is reverted during a slow promotion":        377044299,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {

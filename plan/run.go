@@ -285,7 +285,7 @@ func (r *Run) nextVersion() uint32 {
 	switch {
 	case r.promoted():
 		return max(r.Version+1, promotedVersion)
-	case r.Planned() && r.State == RollingBack:
+	case r.Planned() && r.State == RollingBack && len(r.Databases) > 0: // only these reveal a promotion that has begun
 		return max(r.Version+1, rollbackVersion)
 	}
 	return r.Version + 1

@@ -3,6 +3,7 @@ package promotion
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
@@ -28,11 +29,15 @@ type memberNames struct{ primary, replica string }
 // options change a procedure.
 type options struct {
 	endHolder bool // the session that has the lock is ended
+	// applied is the position that a replica must still have for its promotion; may be nil.
+	applied database.Position
 	// permitted is called with the lock, and may be nil. A run takes the hold before its fence, and stores its record on all
 	// nodes before it checks the members for the last time. So either this finds them, or the run finds that it has lost the lock.
 	permitted func(context.Context) error
 	// mayLift is called with the lock if the procedure would lift a fence, before it changes anything; may be nil.
 	mayLift func(context.Context) error
+	// mayServe is called after a promotion, while the member still waits; may be nil.
+	mayServe func(context.Context) error
 	// committed is called when the register names the member, before the member is changed; may be nil.
 	committed func()
 }
@@ -47,6 +52,7 @@ var claimSteps = []step{
 	{"read the start time", (*task).readStart, quick},
 	{"commit the claim", (*task).commitClaim, quick},
 	{"promote the member", (*task).promote, slow},
+	{"check the former primary", (*task).checkFormer, quick},
 	{"stop waiting", (*task).stopWaiting, slow},
 	{"open the primary", (*task).open, quick},
 }
@@ -128,6 +134,11 @@ func (t *task) readRole(ctx context.Context) error {
 	c, err := t.primary.InspectRole(ctx)
 	t.promotes = c.Role == database.Replica
 	t.closed = c.ReadOnly || t.promotes
+	// It can have returned from a snapshot since the check on which the decision rests.
+	known := err == nil && t.promotes && t.options.applied != nil
+	if known && database.ReplicaWentBack(c.Received, t.options.applied) {
+		return fmt.Errorf("its position went back from %s to %s", t.options.applied, c.Received)
+	}
 	return err
 }
 
@@ -168,6 +179,13 @@ func (t *task) promote(ctx context.Context) error {
 		return nil
 	}
 	return t.primary.PromoteWaiting(ctx)
+}
+
+func (t *task) checkFormer(ctx context.Context) error {
+	if !t.promotes || t.options.mayServe == nil {
+		return nil
+	}
+	return t.options.mayServe(ctx)
 }
 
 func (t *task) stopWaiting(ctx context.Context) error {

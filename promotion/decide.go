@@ -85,6 +85,10 @@ func decide(v view) decision {
 	case v.own.Observe:
 	case v.held && v.refences: // a snapshot ends the fence of the run, whose owner may be gone
 		v.fenceReverted(&d)
+		recordsPrimary := v.recorded == "" || v.recorded == d.primary
+		if recordsPrimary && v.revertUnrecorded(d.primary, d.primary) { // the next owner has not seen its former position
+			d.add(toRecord, d.primary)
+		}
 	case !v.held:
 		v.fenceReverted(&d)
 		v.fenceOthers(&d)

@@ -179,7 +179,7 @@ func TestDecide(t *testing.T) {
 		{"primary went back during a switchover", func(v *view) {
 			v.held, v.yields, v.refences = true, true, true
 			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })
-		}, "fence city-a | run"},
+		}, "fence city-a record city-a | run"},
 		{"primary went back during the promotion in another metro", func(v *view) {
 			v.held, v.refences, v.recorded = true, true, remote
 			v.edit(cityA, func(m *memberView) { m.revert = &replicaset.Revert{Site: cityA} })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
@@ -33,6 +34,8 @@ type history struct {
 	lacks   bool              // it is a replica that has less now
 
 	inherited database.Position // that it had applied before its promotion; nil if it is a replica, or this voter has missed that
+	// promotedWith is the end of its own log at that time. A new replica of MariaDB has applied more than it has logged.
+	promotedWith database.Position
 
 	// suspected is set if the roles have changed, and it has less than before. Only the register tells whether it was reverted.
 	suspected *replicaset.Revert
@@ -48,7 +51,7 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.applied, h.lacks = nil, false
 	h.served = h.served || c.Open
 	if before.Role == database.Replica {
-		h.inherited = before.Applied
+		h.inherited, h.promotedWith = before.Applied, before.logEnd()
 	}
 	h.errant, h.searched, h.wroteAsReplica = "", "", false
 	if !c.fenced() { // a rebuild by hand also ends as a primary with less
@@ -66,6 +69,14 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 	h.noteEffects(c, replica)
 }
 
+// logEnd returns the position with which a replica would begin as a primary.
+func (c check) logEnd() database.Position {
+	if c.Written == nil {
+		return c.Applied
+	}
+	return c.Written
+}
+
 // resumedSince reports whether a primary has started since an earlier check, and tells with which log.
 func (c check) resumedSince(before check) bool {
 	return c.pair.Boot != before.pair.Boot && c.pair.Resumed != nil
@@ -74,12 +85,20 @@ func (c check) resumedSince(before check) bool {
 // compareWithSuccessor suspects a former primary that returns with less log than it had passed on. Its last
 // commits before a failure are in none of its checks.
 func (h *history) compareWithSuccessor(site policy.SiteID, c, before check, inherited database.Position) {
-	returned := before.Role == database.Primary && c.resumedSince(before)
-	if !returned || inherited == nil {
+	if before.Role != database.Primary || inherited == nil {
 		return
 	}
-	if !database.Forked(c.pair.Resumed, inherited) { // otherwise, the successor has followed another primary since
-		h.suspectRevert(site, c.pair.Resumed, inherited)
+	var end database.Position // of the log with which it has returned
+	switch {
+	case c.resumedSince(before):
+		end = c.pair.Resumed
+	case database.WentBack(c.Written, before.Written): // MariaDB does not tell of its start
+		end = c.Written
+	default:
+		return
+	}
+	if !database.Forked(end, inherited) { // otherwise, the successor has followed another primary since
+		h.suspectRevert(site, end, inherited)
 	}
 }
 
@@ -131,7 +150,7 @@ func (h *history) noteEffects(c, replica check) {
 
 // followReplica compares the check of a replica with its past. A snapshot can also turn a primary into a replica.
 func (h *history) followReplica(site policy.SiteID, c, before check) {
-	h.served, h.inherited = false, nil
+	h.served, h.inherited, h.promotedWith = false, nil, nil
 	if c.answered.Sub(before.answered) > checkExpiry { // it may have been rebuilt meanwhile
 		h.wasOpen = false
 	}
@@ -141,7 +160,7 @@ func (h *history) followReplica(site policy.SiteID, c, before check) {
 	if h.revert == nil && h.durable != nil && database.WentBack(c.Received, h.durable) {
 		h.wentBack(site, h.durable, c.Received)
 	}
-	h.lacks = h.applied != nil && database.WentBack(c.Received, h.applied)
+	h.lacks = h.applied != nil && database.ReplicaWentBack(c.Received, h.applied)
 	if !h.lacks {
 		h.applied = c.Applied
 	}
@@ -177,6 +196,9 @@ func (c check) recognize(ctx context.Context, s replicaset.Session) error {
 func (o *owner) followRecord(v *view) {
 	promoted := !v.promoted.Equal(o.promoted)
 	o.promoted = v.promoted
+	if promoted || v.held {
+		o.promoting = time.Now()
+	}
 	for _, site := range o.db.Failover.Pair {
 		o.watcher.update(site, func(m *watched) {
 			if promoted && !v.sameData {
@@ -190,13 +212,35 @@ func (o *owner) followRecord(v *view) {
 			switch {
 			case chosen, demoted, copied, v.register.State == register.Unknown:
 				m.forget()
+			case m.revert == nil && v.promotionUndone(site, o.promoting):
+				m.revert = &replicaset.Revert{Site: site, From: "its promotion", To: v.members[site].Received.String()}
 			case m.revert == nil:
 				v.findRevert(site, m)
 			}
+			v.followPromotion(site, m)
 			seen := v.members[site]
 			seen.history = m.history
 			v.members[site] = seen
 		})
+	}
+}
+
+// promotionUndone reports whether a member is a replica, although all voters know that its promotion has ended.
+// This evidence needs no former position. A check counts only if it began after the given time.
+func (v view) promotionUndone(site policy.SiteID, after time.Time) bool {
+	m := v.members[site]
+	promoted := v.recorded == site && !v.promoted.IsZero() && v.claimed(site)
+	return promoted && v.unmoved(site) && m.is(database.Replica) && m.asked.After(after)
+}
+
+// followPromotion begins the history of a promoted member with the log that it had as a replica.
+func (v view) followPromotion(site policy.SiteID, m *watched) {
+	switch {
+	case site != v.recorded, v.promoted.IsZero(), m.promotedWith == nil:
+	case v.sameData:
+		m.history.reached(m.promotedWith)
+	default: // an operator may have chosen older data
+		m.promotedWith = nil
 	}
 }
 
@@ -208,6 +252,7 @@ func (v view) findRevert(site policy.SiteID, m *watched) {
 		m.suspected = nil
 	case m.suspected != nil && v.register.State == register.Claimed: // it would be promoted, or rejoin with its old data
 		m.revert = m.suspected
+		m.noteEffects(m.check, v.members[v.failover.Other(site)].check)
 	case v.reverted != nil && v.reverted.Site == site: // another voter has found it
 		m.revert = v.reverted
 	default:
@@ -314,7 +359,8 @@ func (v view) revertUnrecorded(site, primary policy.SiteID) bool {
 }
 
 // recordHistory stores that the position of a member went back. If another member has replaced it, its data needs a
-// full copy. So does that of all other members, if it went back as the primary. A member that intrudes also counts as replaced.
+// full copy. So does that of all other members, if it went back as the primary.
+// A member that intrudes also counts as replaced.
 func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.SiteID) error {
 	r, intrudes := v.revert(site), v.intrudes(site, primary)
 	if intrudes {
@@ -331,8 +377,8 @@ func (o *owner) recordHistory(ctx context.Context, v view, site, primary policy.
 			p.Reverted = new(cmp.Or(p.Reverted, r).With(r))
 		case p.Reverted != nil:
 			p.Reverted, p.Diverged = nil, o.db.SitesBesides(primary)
-		case !slices.Contains(p.Diverged, site):
-			p.Diverged = append(p.Diverged, site)
+		default: // a replica that does not follow the successor yet may have copied the new log of that member
+			p.Diverged = words.Unique(slices.Concat(p.Diverged, []policy.SiteID{site}, p.MissingReplicas(&o.db)))
 		}
 	})
 	o.readFacts(ctx)

@@ -56,15 +56,16 @@ type owner struct {
 	work   supervise.WaitGroup
 
 	// Only the goroutine of run uses the fields below.
-	attempts map[action]*attempt // of the actions that are necessary or running
-	running  *attempt            // the action that has locks; nil if there is none. Rejoins run beside it.
-	token    register.Token
-	changed  time.Time     // of the register, or of the servers by this node
-	released policy.SiteID // see view
-	promoted time.Time     // see facts
-	report   Report        // of the promotion, if the last claim was one
-	sent     sighting      // the last one
-	sentAt   time.Time
+	attempts  map[action]*attempt // of the actions that are necessary or running
+	running   *attempt            // the action that has locks; nil if there is none. Rejoins run beside it.
+	token     register.Token
+	changed   time.Time     // of the register, or of the servers by this node
+	released  policy.SiteID // see view
+	promoted  time.Time     // see facts
+	promoting time.Time     // last time at which the promotion in the record may not have ended
+	report    Report        // of the promotion, if the last claim was one
+	sent      sighting      // the last one
+	sentAt    time.Time
 
 	outageSeen, outageBegan time.Time // outageSeen is zero while the primary serves writes
 	contested               error     // the last sign of an unrecorded failover during the outage; nil if there is none
@@ -260,8 +261,8 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	at := o.attempts[a]
 	if at == nil {
 		at = &attempt{action: a, due: now}
-		if a.Verb == toReport {
-			at.due = now.Add(turnTime) // the record of another node may be on its way
+		if v.awaitsRecord(a) {
+			at.due = now.Add(turnTime)
 		}
 		o.attempts[a] = at
 	}
@@ -351,7 +352,8 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 	case toReport:
 		return o.announce(ctx, a.Site, report)
 	}
-	with.endHolder = v.urgent(d)
+	with.endHolder, with.applied = v.urgent(d), v.members[a.Site].applied
+	with.mayServe = func(ctx context.Context) error { return o.mayServe(ctx, a.Site) }
 	with.committed = func() { report.Claimed = cmp.Or(report.Claimed, time.Now()) }
 	if err := o.pair.claim(ctx, a.Site, with); err != nil {
 		return err

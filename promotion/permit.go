@@ -51,12 +51,25 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 	if !reflect.DeepEqual(record.Reverted, v.reverted) && !harmless {
 		return record, errOutdated
 	}
-	fencesReverted := a.Verb == toFence && v.revert(a.Site) != nil
-	overrules := record.Move.Yields && d.rescues || record.Move.FencesReverted() && fencesReverted
+	containsRevert := harmless && v.revert(a.Site) != nil
+	overrules := record.Move.Yields && d.rescues || record.Move.FencesReverted() && containsRevert
 	if record.Held(&o.db) && !overrules {
 		return record, errOutdated
 	}
 	return record, nil
+}
+
+// mayServe returns an error if the former primary has returned from a snapshot during a promotion, and may have
+// acknowledged commits. An operator must then choose between the members.
+func (o *owner) mayServe(ctx context.Context, site policy.SiteID) error {
+	former := o.db.Failover.Other(site)
+	record, err := o.cluster.Members.Read(ctx, o.db.Name)
+	for _, r := range []*replicaset.Revert{record.Reverted, o.watcher.member(former).revert} {
+		if r != nil && r.Site == former && r.Acknowledged {
+			return errors.New(r.String())
+		}
+	}
+	return err
 }
 
 // errStaysFenced is wrapped by the errors of mayLiftFence.

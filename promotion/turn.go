@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -23,6 +24,17 @@ func (v view) turn(a action, primary policy.SiteID) (before int, ok bool) {
 	slices.SortStableFunc(order, func(x, y Voter) int { return cmp.Compare(distance(x), distance(y)) })
 	before = slices.Index(order, v.self)
 	return before, before >= 0
+}
+
+// awaitsRecord reports whether an action waits for a turn, because the record of another node may be on its way.
+func (v view) awaitsRecord(a action) bool {
+	if a.Verb == toFence || a.Verb == toRecord {
+		return false
+	}
+	// A snapshot may have made the promoted member a replica again. Only voters that have not restarted can tell.
+	promoted := v.claimed(v.recorded) && !v.switching
+	undone := promoted && v.members[v.recorded].Role == database.Replica
+	return a.Verb == toReport || undone
 }
 
 // able reports whether a voter can execute an action.

@@ -47,6 +47,24 @@ func countRedials(pairs int, err error, redials limit) int32 {
 	return count.Load()
 }
 
+// TestTimelineOfAReplicaIsNoEvidence has a replica of PostgreSQL that has followed a promotion. Without its
+// primary, it shows the timeline of its last restart point.
+func TestTimelineOfAReplicaIsNoEvidence(t *testing.T) {
+	at := func(timeline uint32, lsn uint64) (c check) {
+		position := database.WAL{Timeline: timeline, LSN: lsn}
+		c.Role, c.Received, c.Applied = database.Replica, position, position
+		return c
+	}
+	for lsn, want := range map[uint64]bool{499: true, 500: false, 501: false} {
+		var h history
+		h.followReplica(cityB, at(3, 500), at(3, 400))
+		h.followReplica(cityB, at(2, lsn), at(3, 500))
+		if h.lacks != want {
+			t.Errorf("from 500 to %d: found that it lacks log: %t, expected %t", lsn, h.lacks, want)
+		}
+	}
+}
+
 func TestOnlyLoginsOfManyPairsAreLimited(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

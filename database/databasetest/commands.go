@@ -36,6 +36,9 @@ func (s *Set) replicaState(site policy.SiteID) database.State {
 	m := s.Servers[site]
 	at := s.position(m, m.Log[:max(0, len(m.Log)-m.errants)])
 	state := database.State{Role: database.Replica, ReadOnly: true, Received: at, Applied: at, Stopped: s.ReplicationFault(site)}
+	if !s.Engine.PromotesLate {
+		state.Written = s.Position(site)
+	}
 	if m.Blocked {
 		state.Applied = s.position(m, nil)
 	}
