@@ -286,6 +286,33 @@ func TestUndonePromotion(t *testing.T) {
 	}
 }
 
+// TestFailoverAfterASwapByHand promotes the member that the record names already, because an administrator has swapped
+// the roles since. That promotion takes some time, and is no revert.
+func TestFailoverAfterASwapByHand(t *testing.T) {
+	pending := fault{call: "promote", number: 2, effect: "pending", length: 3 * time.Second}
+	pairNight(t, database.PostgreSQL, []fault{pending}, func(ctx context.Context, w *world) []string {
+		w.execute(ctx, within(Switchover, "city-b"))
+		w.locked(func() {
+			for _, n := range w.nodes {
+				n.crash()
+			}
+			w.MakePrimary("city-a")
+			a, b := w.sites["city-a"], w.sites["city-b"]
+			a.Log, a.Fenced, a.Required = b.Log, false, 1
+			b.Source, w.sites["remote"].Source = "city-a", "city-a"
+		})
+		time.Sleep(10 * time.Second)
+		w.judgePair("city-a")
+		w.stopServer("city-a", 10*time.Second)
+		time.Sleep(40 * time.Second)
+		w.judgePair("city-b")
+		if slices.ContainsFunc(w.history, func(line string) bool { return strings.Contains(line, "rewound") }) {
+			w.locked(func() { w.violate("the voters have recorded a revert") })
+		}
+		return nil
+	})
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

@@ -199,6 +199,8 @@ func (o *owner) followRecord(v *view) {
 	if promoted || v.held {
 		o.promoting = time.Now()
 	}
+	releasedOther := v.register.State == register.Free && v.register.Site != v.recorded
+	o.swapped = !promoted && (o.swapped || releasedOther)
 	for _, site := range o.db.Failover.Pair {
 		o.watcher.update(site, func(m *watched) {
 			if promoted && !v.sameData {
@@ -212,7 +214,7 @@ func (o *owner) followRecord(v *view) {
 			switch {
 			case chosen, demoted, copied, v.register.State == register.Unknown:
 				m.forget()
-			case m.revert == nil && v.promotionUndone(site, o.promoting):
+			case m.revert == nil && !o.swapped && v.promotionUndone(site, o.promoting):
 				m.revert = &replicaset.Revert{Site: site, From: "its promotion", To: v.members[site].Received.String()}
 			case m.revert == nil:
 				v.findRevert(site, m)

@@ -63,6 +63,7 @@ type owner struct {
 	released  policy.SiteID // see view
 	promoted  time.Time     // see facts
 	promoting time.Time     // last time at which the promotion in the record may not have ended
+	swapped   bool          // the roles were swapped by hand since that promotion, so the next claim is another one
 	report    Report        // of the promotion, if the last claim was one
 	sent      sighting      // the last one
 	sentAt    time.Time
