@@ -94,14 +94,27 @@ func (c mariaControl) errant(ctx context.Context, history Position) (string, err
 	return text, nil
 }
 
-// forgot misses a server that has written exactly as many other transactions since. The primary rejects one with more.
+// mariaSharedLog returns a position that covers all that a former primary has passed on. The successor in a pair was
+// its replica. If no replica has connected since its start, that is the start of its last file: each start begins one.
+// FLUSH STATUS may reset the counter. SHOW MASTER STATUS would wait for the commits that wait for a replica.
+const mariaSharedLog = `
+SELECT @@server_id AS server, coalesce(
+    IF(` + mariaWaitsForever + ` AND connections = '0' AND counted = uptime, BINLOG_GTID_POS(last_file, 4), NULL),
+    @@gtid_binlog_pos) AS shared
+FROM (SELECT max(IF(variable_name = 'Slave_connections', variable_value, NULL)) AS connections,
+    max(IF(variable_name = 'Uptime_since_flush_status', variable_value, NULL)) AS counted,
+    max(IF(variable_name = 'Uptime', variable_value, NULL)) AS uptime,
+    max(IF(variable_name = 'Binlog_snapshot_file', variable_value, NULL)) AS last_file
+  FROM information_schema.global_status) s`
+
+// forgot can't compare the end of the log: a reverted server may have written exactly as many other transactions since.
 func (c mariaControl) forgot(ctx context.Context, history Position) (bool, error) {
-	r, err := one(c.query(ctx, "SELECT @@server_id AS server, @@gtid_binlog_pos AS written"))
+	r, err := one(c.query(ctx, mariaSharedLog))
 	if err != nil {
 		return false, err
 	}
-	written, err := parseGTIDs(r["written"])
+	shared, err := parseGTIDs(r["shared"])
 	h, _ := history.(gtidHistory)
-	lacks := func(g GTID) bool { return g.from(r["server"]) && written.last(g.Domain).Sequence < g.Sequence }
+	lacks := func(g GTID) bool { return g.from(r["server"]) && shared.last(g.Domain).Sequence < g.Sequence }
 	return slices.ContainsFunc(h.last, lacks), err
 }

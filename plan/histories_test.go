@@ -257,10 +257,12 @@ func TestFailoverThatWasRepeated(t *testing.T) {
 }
 
 // TestFormerPrimaryLosesItsLastCommits has no guard. Its fence could come before the first check of a voter, and
-// complete the log of the simulated server up to its former end.
+// complete the log of the simulated server up to its former end. The remote replica still connects to that server,
+// so only the voters can notice the revert.
 func TestFormerPrimaryLosesItsLastCommits(t *testing.T) {
 	n := randomJointNight(371049082)
 	n.without = withoutGuard
+	n.faults = append(n.faults, fault{call: "follow", number: 1, effect: "slow", length: 6 * time.Second})
 	if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
 		t.Error(w.report())
 	}

@@ -270,6 +270,10 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"only a restarted voter misses that revert":              371038915,
 		"the source is reverted between two owners":              371082539,
 		"the primary is reverted during a slow promotion":        377044299,
+		"a reverted former primary writes up to its former end":  371049082,
+		"the same, after it has been a replica":                  371040239,
+		"the same, at an isolated site":                          331002766,
+		"the same, and only one voter can see it":                371053025,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -280,21 +284,6 @@ func TestNightsThatOnceFailed(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-// TestRevertAtAnIsolatedSite has nights in which only one voter can see a revert. They still fail in some
-// replays: see docs/known-issues.md.
-func TestRevertAtAnIsolatedSite(t *testing.T) {
-	tier.Soak(t, time.Minute)
-	for _, seed := range []int{331002766, 371053025} {
-		for range 20 {
-			n := randomJointNight(seed)
-			if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 {
-				t.Error(w.report())
-				break
-			}
-		}
 	}
 }
 

@@ -90,6 +90,7 @@ type Server struct {
 	branch     uint32            // changes with each promotion, like a timeline
 	own        int               // number of the transactions that it has written itself
 	resumed    database.Position // at its last start; nil if it had none
+	startLog   Log               // at its last start; nil once a replica has connected. The log has only one file
 	errants    int               // number of those at the end of its log that it has written as a replica of MariaDB
 	repointed  int               // number of changes of its source
 	relay      Log               // nil unless it Rejects its source
@@ -141,6 +142,7 @@ func (s *Set) Start(site policy.SiteID) {
 	}
 	if !m.Up() {
 		m.Stopped, m.resumed = time.Time{}, s.Position(site)
+		m.startLog = append(Log{}, m.Log...)
 	}
 }
 
@@ -226,6 +228,9 @@ func (s *Set) Replicate() {
 func (s *Set) receive(site policy.SiteID) {
 	m := s.Servers[site]
 	source := s.Servers[m.Source]
+	if source != nil && m.Up() && s.Linked(site, m.Source) { // that counts even if the source rejects it
+		source.startLog = nil
+	}
 	switch {
 	case source == nil, !past(m.StallsUntil):
 	case m.Source == m.Rejects:
@@ -285,7 +290,12 @@ func (s *Set) common(a, b Log) (n int) {
 
 // forgot reports whether a log continues that of a server with transactions of that server.
 func (s *Set) forgot(site policy.SiteID, log Log) bool {
-	rest := log[min(len(log), len(s.Servers[site].Log)):]
+	m := s.Servers[site]
+	shared := m.Log
+	if !s.Engine.PromotesLate && s.Waits(site) && m.startLog != nil {
+		shared = m.startLog
+	}
+	rest := log[min(len(log), len(shared)):]
 	return slices.ContainsFunc(rest, func(number int) bool { return s.Written[number].origin.server == s.origin(site).server })
 }
 

@@ -31,6 +31,8 @@ var pairMistakes = []pairMistake{
 	{"rewound-then-reverted", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-b") }},
 	{"rewound-then-reverted-kept", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-a") }},
 	{"reverted-former-primary", "", "2s", (*pair).testRevertedFormerPrimary},
+	{"reverted-former-primary-same-end", "mariadb", "2s", (*pair).testRevertToTheSameEnd},
+	{"restarted-former-primary", "mariadb", "2s", (*pair).testRestartedFormerPrimary},
 	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
 	{"empty-primary-with-accounts", "", "4s", func(p *pair) { p.testEmptyPrimary(true) }},
 	{"empty-replica", "", "2s", (*pair).testEmptyReplica},
@@ -208,6 +210,55 @@ func (p *pair) testRevertedFormerPrimary() {
 	p.awaitSync()
 	p.stopClients()
 	p.checkSameRows("city-b")
+}
+
+// testRevertToTheSameEnd lets a reverted former primary give its last position to another transaction.
+func (p *pair) testRevertToTheSameEnd() {
+	const position = "SELECT @@gtid_binlog_pos"
+	p.checkRows()
+	revert := p.snapshot("city-a")
+	p.servers.sql("city-a", "INSERT INTO shop.acknowledged VALUES ('confirmed')")
+	end := p.servers.sql("city-a", position)
+	start := p.replacePrimary()
+	revert()
+	startNodes := p.killNodes("") // they forget its position
+	start()
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, stop := context.WithCancel(p.t.Context())
+	defer stop()
+	background.Go(func() {
+		c := p.servers.at("city-a")(0)
+		defer c.close()
+		_ = c.insert(ctx, "waiting") // no replica confirms it
+	})
+	testkit.Until(p.t, "city-a is at its former position", func() bool { return p.servers.sql("city-a", position) == end })
+	startNodes()
+	p.awaitSync()
+	p.checkSameRows("city-b")
+}
+
+// testRestartedFormerPrimary is the counterpart: a former primary that has all its log needs no copy.
+func (p *pair) testRestartedFormerPrimary() {
+	p.checkRows()
+	p.servers.sql("city-a", "INSERT INTO shop.acknowledged VALUES ('confirmed')")
+	p.replacePrimary()()
+	p.awaitSync()
+	p.checkSameRows("city-b")
+	if copies, _ := filepath.Glob(filepath.Join(p.servers.dir, "*.lost-*")); len(copies) > 0 {
+		p.t.Errorf("found the copies %q, expected no rebuild", copies)
+	}
+}
+
+// replacePrimary kills city-a, which has no clients, and waits until the remote replica follows city-b.
+func (p *pair) replacePrimary() (start func()) {
+	start = p.kill("city-a")
+	p.startClients("second")
+	p.awaitWrites("city-b", cities...)
+	p.stopClients()
+	p.servers.sql("city-b", "INSERT INTO shop.acknowledged VALUES ('promoted')")
+	testkit.Until(p.t, "remote follows city-b", func() bool { return slices.Contains(p.servers.rows("remote"), "promoted") })
+	return start
 }
 
 // testEmptyPrimary starts the primary with a new data folder.
