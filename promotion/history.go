@@ -200,7 +200,9 @@ func (o *owner) followRecord(v *view) {
 		o.promoting = time.Now()
 	}
 	releasedOther := v.register.State == register.Free && v.register.Site != v.recorded
-	o.swapped = !promoted && (o.swapped || releasedOther)
+	// A run stores its record before its claim, and a voter without the leader has an old register.
+	settled := !v.held && v.own.Leader
+	o.swapped = !promoted && (o.swapped || settled && releasedOther)
 	for _, site := range o.db.Failover.Pair {
 		o.watcher.update(site, func(m *watched) {
 			if promoted && !v.sameData {

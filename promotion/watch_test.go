@@ -47,6 +47,25 @@ func countRedials(pairs int, err error, redials limit) int32 {
 	return count.Load()
 }
 
+// TestSwapByHand has a record that names the replica of a free register. Each switchover looks like that before its claim.
+func TestSwapByHand(t *testing.T) {
+	for _, tc := range []struct{ held, leader, want bool }{
+		{held: true, leader: true, want: false},
+		{held: false, leader: false, want: false},
+		{held: false, leader: true, want: true},
+	} {
+		v := healthyView()
+		v.recorded, v.promoted = cityB, time.Now()
+		v.held, v.own.Leader = tc.held, tc.leader
+		w := watcherOf(nil, limit{}, nil)
+		o := owner{db: w.pair.db, watcher: w, promoted: v.promoted}
+		o.followRecord(&v)
+		if o.swapped != tc.want {
+			t.Errorf("%+v: found swapped = %t", tc, o.swapped)
+		}
+	}
+}
+
 // TestTimelineOfAReplicaIsNoEvidence has a replica of PostgreSQL that has followed a promotion. Without its
 // primary, it shows the timeline of its last restart point.
 func TestTimelineOfAReplicaIsNoEvidence(t *testing.T) {
