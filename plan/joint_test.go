@@ -274,6 +274,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the same, after it has been a replica":                  371040239,
 		"the same, at an isolated site":                          331002766,
 		"the same, and only one voter can see it":                371053025,
+		"the new primary returns as an earlier one":              381009709,
 		"the source of a rebuild is reverted":                    203003453,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -77,6 +77,7 @@ type watched struct {
 	replied  time.Time // last time
 	stranger bool      // another server answers at its address
 	met      time.Time // when that server first answered
+	returned time.Time // first check after a gap or an error
 
 	unflushed    time.Time // start of the first flush that has failed since a success; zero if there is none
 	flushFailed  bool      // the last flush of this voter has ended with any error
@@ -387,6 +388,9 @@ func (m *watched) follow(c check) {
 	if gap {
 		m.waitsSince = time.Time{}
 	}
+	if gap || m.err != nil {
+		m.returned = c.answered
+	}
 	sameServer := m.err == nil && c.Role == m.Role && c.pair.Boot == m.pair.Boot
 	if gap || !sameServer {
 		m.unbroken = false
@@ -519,6 +523,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 			check: m.check, history: m.history, behind: m.behind, forked: m.forked, ahead: m.ahead, stranger: m.stranger, ownFence: !m.fencedHere.IsZero(),
 			err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake)),
 		}
+		next.justReturned = now.Sub(m.returned) < turnTime
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))
