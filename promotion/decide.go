@@ -176,10 +176,6 @@ func (v view) restorePair(d *decision) {
 	if v.mustRelease(d.primary) {
 		d.add(toRelease, d.primary)
 	}
-	// It may be a snapshot. The next check or the record of another voter tells that, and no member must copy it before.
-	if v.members[d.primary].justReturned {
-		return
-	}
 	for _, site := range v.detached(d.primary) {
 		// Without the permission to run alone, a fenced primary opens only with its replica.
 		opensPrimary := v.failover.NeverAlone && site == v.failover.Other(d.primary)

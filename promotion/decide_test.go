@@ -207,11 +207,6 @@ func TestDecide(t *testing.T) {
 			v.claimFor(cityB)
 			v.recorded, v.replaced = cityB, []policy.SiteID{cityA, remote}
 		}, "rejoin city-a rejoin remote | runs-alone"},
-		{"new primary has just returned", func(v *view) {
-			v.claimFor(cityB)
-			v.recorded, v.replaced = cityB, []policy.SiteID{cityA, remote}
-			v.edit(cityB, func(m *memberView) { m.justReturned = true })
-		}, "| runs-alone"},
 		{"rebuild interrupted", func(v *view) {
 			v.claimFor(cityB)
 			v.lose(cityA)

@@ -274,6 +274,7 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 	}
 	switch {
 	case v.awake < listenTime:
+	case a.Verb == toRejoin && v.members[d.primary].justReturned: // it may be a snapshot, as a further check or another voter will tell
 	case at.cancel != nil, !ok, now.Before(at.due.Add(time.Duration(before) * turn)):
 	case a.Verb == toRejoin, a.Verb == toRecord: // they take no lock that another action needs
 		o.start(ctx, at, v, d)

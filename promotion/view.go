@@ -58,7 +58,7 @@ type memberView struct {
 	ownFence              bool               // see watched.fencedHere
 	err                   error              // of the last check
 	current               bool               // the check is recent, and newer than the register
-	justReturned          bool               // its checks have worked for less than a turn
+	justReturned          bool               // see watched.justReturned
 	confirmed             bool               // it is a waiting primary, and its replica owes nothing or makes progress
 	compared              bool               // it is a primary, and was compared with a recent position of its replica
 	unconfirmed           time.Duration      // for which it is a waiting primary that is not in sync

@@ -77,7 +77,7 @@ type watched struct {
 	replied  time.Time // last time
 	stranger bool      // another server answers at its address
 	met      time.Time // when that server first answered
-	returned time.Time // first check after a gap or an error
+	returned time.Time // of the first check after a gap or a failed check; zero until then
 
 	unflushed    time.Time // start of the first flush that has failed since a success; zero if there is none
 	flushFailed  bool      // the last flush of this voter has ended with any error
@@ -306,6 +306,11 @@ var errStranger = errors.New("another server answers at its address, for example
 
 // inspect reads the state of a member.
 func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.Session) (err error) {
+	defer func() {
+		if err != nil {
+			w.update(site, func(m *watched) { m.returned = time.Time{} })
+		}
+	}()
 	// The other member's position is older than this one. So a replica is not ahead only because it was asked later.
 	other := w.member(w.failover.Other(site)).check
 	c := check{address: p.Address(), asked: time.Now()}
@@ -388,7 +393,7 @@ func (m *watched) follow(c check) {
 	if gap {
 		m.waitsSince = time.Time{}
 	}
-	if gap || m.err != nil {
+	if gap || m.returned.IsZero() {
 		m.returned = c.answered
 	}
 	sameServer := m.err == nil && c.Role == m.Role && c.pair.Boot == m.pair.Boot
@@ -400,6 +405,11 @@ func (m *watched) follow(c check) {
 		m.fencedHere = time.Time{}
 	}
 	m.check, m.err = c, nil
+}
+
+// justReturned reports whether the checks of a member have worked for less than a turn.
+func (m *watched) justReturned() bool {
+	return m.returned.IsZero() || m.answered.Sub(m.returned) < turnTime
 }
 
 // compare compares the last check of a primary with an earlier check of its replica.
@@ -523,7 +533,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 			check: m.check, history: m.history, behind: m.behind, forked: m.forked, ahead: m.ahead, stranger: m.stranger, ownFence: !m.fencedHere.IsZero(),
 			err: m.err, confirmed: m.confirmed, compared: m.compared, current: s.Known && m.asked.After(later(changed, w.awake)),
 		}
-		next.justReturned = now.Sub(m.returned) < turnTime
+		next.justReturned = m.justReturned()
 		// Without recent checks of the primary, it is unknown whether the replica confirms.
 		if !m.waitsSince.IsZero() && now.Sub(m.answered) < w.failover.After/2 {
 			next.unconfirmed = min(v.inSync, since(m.waitsSince))

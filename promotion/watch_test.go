@@ -2,6 +2,7 @@ package promotion
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -45,6 +46,19 @@ func countRedials(pairs int, err error, redials limit) int32 {
 	}
 	all.Wait()
 	return count.Load()
+}
+
+// TestFailedPingsAreNoReturn has a full server, which keeps only the session of the checks. No member could rejoin it otherwise.
+func TestFailedPingsAreNoReturn(t *testing.T) {
+	var m watched
+	first := time.Now()
+	for since := time.Duration(0); since <= 2*turnTime; since += checkInterval {
+		m.err = errors.New("too many connections")
+		m.follow(check{answered: first.Add(since)})
+		if want := since < turnTime; m.justReturned() != want {
+			t.Errorf("after %v: found %t, expected %t", since, !want, want)
+		}
+	}
 }
 
 // TestSwapByHand has a record that names the replica of a free register. Each switchover looks like that before its claim.
