@@ -123,3 +123,28 @@ func TestEmptyTargetIsNotCopied(t *testing.T) {
 		w.expect(t, texts, "the position of orders at remote went back")
 	}
 }
+
+// TestUnsearchedSources has a failback from the remote site that has promoted its target.
+func TestUnsearchedSources(t *testing.T) {
+	remote := []policy.SiteID{"remote"}
+	for name, tt := range map[string]struct {
+		state          State
+		searched       []string
+		replaced, want []policy.SiteID
+	}{
+		"aborted":                 {state: Partial, replaced: []policy.SiteID{"city-b", "remote"}, want: remote},
+		"replaced by another run": {state: Replaced, replaced: remote, want: remote},
+		"searched":                {state: Partial, searched: []string{"orders"}, replaced: remote},
+		"the source has rejoined": {state: Partial, replaced: []policy.SiteID{"city-b"}},
+		"the run will search it":  {state: Running, replaced: remote},
+	} {
+		var run Run
+		run.ID, run.Kind, run.From = "p-1", Failback, remote
+		run.State, run.Searched = tt.state, tt.searched
+		run.Steps = []StepRecord{{Step: StepPromote, Result: "ok"}}
+		all := records{runs: []Run{run}, primaries: map[string]replicaset.Primary{"orders": {Site: "city-a", Run: run.ID, Replaced: tt.replaced}}}
+		if found := all.move("orders", "").Unsearched; !slices.Equal(found, tt.want) {
+			t.Errorf("%s: found %q, expected %q", name, found, tt.want)
+		}
+	}
+}

@@ -135,8 +135,9 @@ func (r records) move(database, holder string) (m replicaset.Move) {
 	if run, err := r.find(last.Run); err == nil {
 		m.Promoting, m.RolledBack, m.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
 		searched := slices.Contains(run.Searched, database) || run.restoresDatabase(database) // a restore compares before it installs
-		if run.Planned() && run.State == Partial && !searched {
-			m.Unsearched = run.From
+		cutShort := run.State == Partial || run.State == Replaced && run.promoted()
+		if run.Planned() && cutShort && !searched { // a source that has become a replica needs no search
+			m.Unsearched = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !slices.Contains(run.From, site) })
 		}
 		m.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
 	}

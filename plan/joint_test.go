@@ -261,6 +261,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the voters promote when it is too late for a rollback":  317001504,
 		"the source of a withdrawal is reverted":                 317001608,
 		"a write passes the fence, and protect is aborted":       322001302,
+		"the same, within the pair":                              599748898,
 		"the voters promote that target without a record":        331002769,
 		"the owner crashes just after a rollback":                351003226,
 		"a replica still follows a reverted former primary":      361001901,

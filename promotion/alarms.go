@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -115,7 +116,7 @@ func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 	case UnknownRun: // only the replacement of a primary that is down does not wait for it
 		a.Title = "the primary can't be opened or run alone automatically"
 		a.Advice = "make sure that no node executes that run, and that no other member accepts writes. Then end the hold"
-		a.Command = fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, o.Database, o.Primary)
+		a.Command = replicaset.FailoverCommand(o.Database, o.Primary)
 	case NoMajority:
 		a.Command = "pharos cluster status"
 	}

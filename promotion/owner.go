@@ -348,6 +348,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 			return errKept
 		}
 		member := rejoinTarget{site: a.Site, diverged: slices.Contains(record.Diverged, a.Site), givenUp: v.givenUp(a.Site)}
+		member.unsearched = slices.Contains(record.Move.Unsearched, a.Site)
 		return o.pair.rejoin(ctx, d.primary, member, v.members[d.primary].check)
 	case toRecord:
 		return o.recordHistory(ctx, v, a.Site, d.primary)

@@ -45,6 +45,8 @@ type rejoinTarget struct {
 	site     policy.SiteID
 	diverged bool // it needs a rebuild even if it follows the primary
 	givenUp  bool // see view.givenUp
+	// unsearched reports that a planned run has replaced it, and has ended without a search for writes that passed its fence.
+	unsearched bool
 }
 
 // rejoin has the past attempts of this node for one member.
@@ -145,24 +147,46 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	return primary.Address(), err
 }
 
-// repoint makes a member follow the primary, unless it is a replica that has acknowledged commits of its own.
+// repoint makes a member follow the primary, unless it has acknowledged commits of its own.
 func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicaset.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, slow)
 	defer cancel()
 	c, err := member.InspectRole(ctx)
-	var found string
-	mayBeErrant := t.db.Engine.WritableReplicas && c.Role == database.Replica
-	replaceable := r.givenUp || r.diverged
-	if err == nil && mayBeErrant && !replaceable {
-		found, err = replicaset.Errant(ctx, member, primary)
+	if err == nil && r.mayBeErrant(t.db.Engine, c.Role) {
+		err = checkErrant(ctx, member, primary, t.site)
 	}
-	if found != "" {
-		err = fmt.Errorf("it has transactions that %s lacks (%s), so Pharos keeps its data", t.site, found)
+	if errors.Is(err, errKeepsData) && c.Role == database.Primary { // the record of that failover asks for no search
+		err = fmt.Errorf("%w. To replace it, run %s", err, replicaset.FailoverCommand(t.db.Name, t.site))
 	}
 	if err != nil {
 		return err
 	}
 	return r.Follow(ctx, member, primary, t.site)
+}
+
+// mayBeErrant reports whether a member must be searched for transactions of its own before its data is replaced.
+func (m rejoinTarget) mayBeErrant(engine database.Engine, role database.Role) bool {
+	switch {
+	case m.diverged: // its log can't be compared
+		return false
+	case role == database.Primary: // a write may have passed its fence
+		return m.unsearched
+	}
+	return engine.WritableReplicas && !m.givenUp
+}
+
+var errKeepsData = errors.New("so Pharos keeps its data")
+
+// checkErrant returns an error that wraps errKeepsData, unless the primary at a site has all transactions of a member.
+func checkErrant(ctx context.Context, member, primary replicaset.Session, site policy.SiteID) error {
+	found, err := replicaset.Errant(ctx, member, primary)
+	switch {
+	case err != nil:
+		return fmt.Errorf("can't look for transactions that %s lacks (%w), %w", site, err, errKeepsData)
+	case found != "":
+		return fmt.Errorf("it has transactions that %s lacks (%s), %w", site, found, errKeepsData)
+	}
+	return nil
 }
 
 // inspectMember returns the condition of the member that rejoins, or errFollows.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -141,7 +142,7 @@ func (o Overview) Command() string {
 	if o.Down.IsZero() || to == "" || to != o.Primary && o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
 		return ""
 	}
-	return fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, o.Database, to)
+	return replicaset.FailoverCommand(o.Database, to)
 }
 
 // LossText returns the changes that Command may lose. It names no upper limit, because a primary

@@ -24,7 +24,7 @@ func (g *Guard) watchErrant(ctx context.Context) {
 	for supervise.Sleep(ctx, ErrantInterval) {
 		for _, db := range g.Databases() {
 			r, err := g.Cluster.Read(ctx, db.Name)
-			possible := db.Engine.WritableReplicas || len(r.Move.Unsearched) > 0 && len(r.Replaced) > 0
+			possible := db.Engine.WritableReplicas || len(r.Move.Unsearched) > 0
 			if err != nil || !possible || r.Move.Blocks {
 				g.errant.Delete(db.Name)
 			} else {
@@ -50,8 +50,10 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 	ctx, cancel := context.WithTimeout(ctx, 2*RequestTimeout)
 	defer cancel()
 	suspect := func(m *Member) bool {
-		former := m.Is(database.Primary) && slices.Contains(r.Replaced, m.Site)
-		return m.Is(database.Replica) && db.Engine.WritableReplicas || former && slices.Contains(r.Move.Unsearched, m.Site)
+		if m.Is(database.Primary) {
+			return slices.Contains(r.Move.Unsearched, m.Site)
+		}
+		return m.Is(database.Replica) && db.Engine.WritableReplicas
 	}
 	for _, m := range all {
 		if !suspect(m) {
@@ -59,7 +61,8 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		}
 		// The voters search the replica of a pair. The transactions of a former primary stop it until its rebuild.
 		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Move.Run != "" || db.Paired(r.Site))
-		if db.Paired(m.Site) && db.Paired(primary.Site) || m.State.Stopped != "" && rejoins {
+		inPair := db.Paired(m.Site) && db.Paired(primary.Site)
+		if inPair && m.Is(database.Replica) || m.State.Stopped != "" && rejoins {
 			continue
 		}
 		found, err := Errant(ctx, m.Session, primary.Session)
@@ -76,6 +79,9 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		}
 		if m.Is(database.Primary) {
 			a.Detail = "They were committed on this former primary. Copy them to the new primary before you make this server a replica"
+		}
+		if m.Is(database.Primary) && db.Paired(primary.Site) { // the voters do that once a failover has given these transactions up
+			a.Detail += " with " + FailoverCommand(db.Name, primary.Site)
 		}
 		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
 			a.Since = last[i].Since

@@ -109,7 +109,7 @@ type Move struct {
 	// Unknown is the run that has the hold, if this node has no record of it; "" otherwise.
 	Unknown string
 	Keeps   []policy.SiteID // former primaries whose data must not be replaced yet
-	// Unsearched has the sources of a planned run that has ended before it looked for writes which had passed its fence.
+	// Unsearched has the replaced sources of a planned run that has ended before it looked for writes which had passed its fence.
 	Unsearched []policy.SiteID
 
 	// These describe the run that has stored the record of the primary.

@@ -53,6 +53,11 @@ func RebuildProgram(db *database.Config, site policy.SiteID, source Source) []st
 	return append(argv, source.Address)
 }
 
+// FailoverCommand returns the command that chooses the data of a member of a pair, and lets the voters replace that of the others.
+func FailoverCommand(name string, site policy.SiteID) string {
+	return fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, name, site)
+}
+
 // Rejoin is the progress of a member on its way to be a replica: with SQL, or else with the rebuild program.
 // The caller decides that the data of the member may be replaced, and excludes other owners. One goroutine at a
 // time may use it.
@@ -202,7 +207,7 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 	case len(wasted) >= maxWasted:
 		command := strings.Join(argv, " ")
 		if source.Full && j.db.Paired(source.Site) { // no node could tell that an operator has made the copy
-			command = fmt.Sprintf(`pharos databases failover %s --to %s --reason "…"`, j.db.Name, source.Site)
+			command = FailoverCommand(j.db.Name, source.Site)
 		}
 		return fmt.Errorf("%w. %w: repair the cause, then run %s", cmp.Or(j.Err, database.ErrRebuild), ErrWasted, command)
 	case exclude != nil:

@@ -69,6 +69,60 @@ func (p *pair) testCutVoter(kind string) {
 	p.awaitWrites("remote", cities...)
 }
 
+// testAbortedProtect loses the source of a failback after a write has passed its fence, and before the run has searched it.
+func (p *pair) testAbortedProtect() {
+	serveAt := func(status int, sites ...string) {
+		for _, site := range sites {
+			p.serveApplication(site, status)
+		}
+	}
+	serveAt(http.StatusOK, sites...)
+	p.stopClients()
+	p.ready("remote", "switchover")
+	p.must("remote", "", "switchover", "to-remote", "--reason", "CHG-204")
+	p.ready("city-a", "failback")
+	serveAt(http.StatusServiceUnavailable, cities...)
+	var command sync.WaitGroup
+	command.Go(func() {
+		out, _ := p.pharos("city-a", "", "failback", "to-remote", "--reason", "CHG-204") // it is aborted
+		p.t.Log(out)
+	})
+	p.awaitStep("verify")
+	p.servers.sql("remote", p.servers.passFence)
+	start := p.kill("remote")
+	serveAt(http.StatusOK, cities...)
+	if out, err := p.pharos("city-a", "yes\n", "plan", "abort", p.awaitStep("protect").ID); !strings.Contains(fmt.Sprint(err), "exit status 3") {
+		p.t.Fatalf("found %v, expected a run that is partially done:\n%s", err, out)
+	}
+	command.Wait()
+	start()
+
+	p.awaitCritical("at remote has transactions that city-a lacks")
+	if copies := strings.Join(p.servers.copies(), " "); strings.Contains(copies, "remote.lost-") {
+		p.t.Fatalf("found the copies %s, expected that remote keeps its data", copies)
+	}
+	const remedy = "pharos databases failover orders --to city-a"
+	if out, _ := p.pharos("remote", "", "status", "--verbose"); !strings.Contains(strings.Join(strings.Fields(out), " "), remedy) {
+		p.t.Fatalf("found no %q in\n%s", remedy, out)
+	}
+	p.must("city-a", "yes\nyes\n", append(strings.Fields(remedy)[1:], "--reason", "CHG-204: repeated by hand")...)
+	p.awaitSync()
+	p.checkSameRows("city-a")
+}
+
+// awaitStep waits until the last run is in a step.
+func (p *pair) awaitStep(step string) (r planRun) {
+	p.t.Helper()
+	testkit.Eventually(p.t, func() (err error) {
+		r, err = p.lastRun(observer)
+		if err == nil && r.Step != step {
+			err = fmt.Errorf("found %+v, expected the step %s", r, step)
+		}
+		return err
+	})
+	return r
+}
+
 // testInvalidDatabase has the remains of an interrupted DROP DATABASE, which no statement but that can change.
 func (p *pair) testInvalidDatabase() {
 	p.servers.sql("city-a", "CREATE DATABASE dropped OWNER shop; UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'dropped'")

@@ -86,6 +86,12 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 			})
 		}
 	}
+	t.Run("aborted-protect", func(t *testing.T) {
+		tier.Soak(t, time.Minute)
+		p := startPair(t, create(t), withApplication())
+		p.testAbortedProtect()
+		p.checkRows()
+	})
 	for _, m := range pairMistakes {
 		if m.engine == "" || m.engine == engine {
 			t.Run(m.name, func(t *testing.T) {
