@@ -262,8 +262,16 @@ func (r *databases) storePrimary(ctx context.Context, s replicaSet) error {
 		return errors.New(found.String())
 	}
 	next := replicaset.Primary{Site: r.run.To, Run: r.run.ID, Started: r.run.recordTime(s.Database), Unclaimed: s.Failover != nil}
-	if last := all.primaries[s.Name]; last.Run == "" && r.run.overtaken(s.Database, last) && !r.run.promoted() { // too late for a rollback
-		next.Started = slices.MaxFunc([]time.Time{next.Started, last.Next()}, time.Time.Compare)
+	known := all.primaries[s.Name]
+	outranked := known.Run != r.run.ID && known.Started.After(next.Started)
+	// Without that sign, a former owner must not outrank the later runs of which it has no record.
+	if now := time.Now(); r.mayHaveMissedPromotion(s) && !outranked && now.After(next.Started) {
+		next.Started = now
+	}
+	tooLateForRollback := known.Run == "" && r.run.overtaken(s.Database, known) && !r.run.promoted()
+	ofReplacedRun := slices.Contains(r.run.Replaces, known.Run) // its owner was cut off, and has continued
+	if tooLateForRollback || ofReplacedRun {
+		next.Started = slices.MaxFunc([]time.Time{next.Started, known.Next()}, time.Time.Compare)
 	}
 	if err := r.cluster.Members.RecordPromotion(ctx, s.Database, next, r.run.Author); err != nil {
 		return err

@@ -315,6 +315,26 @@ func TestFailoverAfterASwapByHand(t *testing.T) {
 	})
 }
 
+// TestPromotionAfterTheFenceOfAFailover has an owner that is cut off, and a primary that fails just after its fence.
+// The other nodes have only the record of the voters until the run has ended.
+func TestPromotionAfterTheFenceOfAFailover(t *testing.T) {
+	for _, engine := range database.Engines() {
+		n := randomJointNight(599749080)
+		n.engine = engine
+		n.faults = []fault{
+			{call: "store run", number: 4, effect: "cut", length: 15 * time.Second},
+			{call: "fenced", number: 1, effect: "restart", site: "city-a", length: 3 * time.Second},
+		}
+		w := simulate(t, n.schedule, nil, n.play)
+		if len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+		if !slices.ContainsFunc(w.history, func(line string) bool { return strings.Contains(line, "promote city-b") }) {
+			t.Errorf("%s: expected that the voters promote city-b:\n%s", engine, strings.Join(w.history, "\n"))
+		}
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

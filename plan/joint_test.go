@@ -256,6 +256,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the target follows a former primary":                    201000960,
 		"the voters promote the target of a taken-over failover": 149637547,
 		"the owner crashes during a withdrawal":                  312003556,
+		"a failover fences the successor of its source":          599749080,
 		"a switchover misses an automatic failover":              315000306,
 		"a replica with a write of its own returns":              317000976,
 		"the voters promote when it is too late for a rollback":  317001504,

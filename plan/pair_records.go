@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -60,6 +61,18 @@ func (r *Run) recordTime(d *Database) time.Time {
 		}
 	}
 	return at
+}
+
+// mayHaveMissedPromotion reports whether a failover out of a pair has last seen a primary there whose partner is no replica.
+// The voters may have promoted it, because the run has no hold without a majority. Their record can arrive at any later time.
+func (r *databases) mayHaveMissedPromotion(s replicaSet) bool {
+	if r.run.Planned() || s.paired() {
+		return false
+	}
+	inPair := func(role database.Role) bool {
+		return slices.ContainsFunc(s.others, func(m *member) bool { return s.Database.Paired(m.Site) && m.Is(role) })
+	}
+	return inPair(database.Primary) && !inPair(database.Replica)
 }
 
 // failedOver returns the reason why a run must not continue after a promotion in a pair, or "".

@@ -147,6 +147,14 @@ func (g *Guard) replicates(ctx context.Context, db *database.Config, site, prima
 	return false
 }
 
+// follows reports whether the member at a site is a replica of that at another site. It asks only these two.
+func (g *Guard) follows(ctx context.Context, db *database.Config, site, source policy.SiteID) bool {
+	both, done := g.Cluster.inspectOnce(ctx, db, func(s policy.SiteID) bool { return s == site || s == source })
+	defer done()
+	isReplica := func(m *Member) bool { return m.Site == site && slices.ContainsFunc(both, m.Follows) }
+	return slices.ContainsFunc(both, isReplica)
+}
+
 // promoted reports whether an unfinished promotion may have taken effect. Its record can arrive after
 // another owner has rolled the run back. A fence would then leave no primary, so the record is
 // changed back to the source.
@@ -163,14 +171,18 @@ func (g *Guard) promoted(ctx context.Context, db *database.Config, r Record, sou
 
 // outdated reports whether the register names a member that a record calls replaced. The pair has then
 // failed over again, and this node lacks the newer record: a fence would stop the real primary.
-// The same holds for a switchover within the pair that was withdrawn.
+// The same holds for a switchover within the pair that was withdrawn, and for a failover out of the pair.
 func (g *Guard) outdated(ctx context.Context, db *database.Config, r Record, site policy.SiteID) bool {
 	claimFollows := r.Unclaimed && !r.Move.WithinPair
 	if claimFollows || !db.Paired(r.Site) {
 		return false
 	}
 	now, err := g.Cluster.ReadRegister(ctx, db.Name)
-	return err == nil && now.State != register.Unknown && now.Site == site
+	if err == nil && now.State != register.Unknown && now.Site == site {
+		return true
+	}
+	// A failover without a majority changes no register. But it makes the recorded primary a replica of its target.
+	return !db.Paired(site) && g.follows(ctx, db, r.Site, site)
 }
 
 // removeReplaced removes sites from the record of a primary, if there are any to remove.

@@ -18,7 +18,7 @@ type Primary struct {
 	Database string          `json:"database"`
 	Site     policy.SiteID   `json:"site"`     // "" if there is no valid record
 	Run      string          `json:"run"`      // "" if the run was rolled back, or the promotion was automatic
-	Started  time.Time       `json:"started"`  // start of the run, or its confirmation that the pair is off: the latest wins
+	Started  time.Time       `json:"started"`  // start of the run, or later if it may have missed a promotion: the latest wins
 	Version  uint16          `json:"version"`  // number of this record within the run
 	Replaced []policy.SiteID `json:"replaced"` // sites whose members are not replicas yet
 	// Since is the time of the claim of an automatic promotion; zero for a run.
@@ -162,7 +162,7 @@ func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
 }
 
 // RecordPromotion stores that the member at next.Site replaces all others, which the nodes then fence when they
-// reach them. A run may repeat the call. It waits for all reachable nodes, and its record loses against one
+// reach them. A run may repeat the call, also with a later Started. It waits for all reachable nodes, and its record loses against one
 // with a later Started. Any other record is that of a claim, and follows the stored record whatever the clocks show.
 func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next Primary, author string) error {
 	last, err := c.Read(ctx, db.Name)
@@ -176,7 +176,7 @@ func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next 
 	switch {
 	case next.Run == "" && next.Started.Before(last.Next()):
 		next.Started = last.Next()
-	case next.Run != "" && next.Run == last.Run:
+	case next.Run != "" && next.Run == last.Run && next.Started.Before(last.Next()):
 		next.Started, next.Version, next.Wasted = last.Started, last.Version, last.Wasted
 	}
 	return c.store(ctx, next, author, next.Run != "")
