@@ -247,6 +247,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 	for name, seed := range map[string]int{
 		"an empty server is rebuilt":                             149632776,
 		"an empty server replaces a primary without its replica": 149633359,
+		"a voter restarts beside an empty new primary":           50027297,
 		"the source is reverted during the promotion":            149633985,
 		"a failover without a majority takes the replica":        149634335,
 		"a write is lost in the second of the failure":           149634891,

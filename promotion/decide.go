@@ -176,6 +176,10 @@ func (v view) restorePair(d *decision) {
 	if v.mustRelease(d.primary) {
 		d.add(toRelease, d.primary)
 	}
+	// A voter that has restarted takes any server for the primary. No member must become a copy of an empty one.
+	if v.anyVoter(func(s sighting) bool { return s.Members[d.primary].Stranger }) {
+		return
+	}
 	for _, site := range v.detached(d.primary) {
 		// Without the permission to run alone, a fenced primary opens only with its replica.
 		opensPrimary := v.failover.NeverAlone && site == v.failover.Other(d.primary)

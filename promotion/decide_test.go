@@ -207,6 +207,11 @@ func TestDecide(t *testing.T) {
 			v.claimFor(cityB)
 			v.recorded, v.replaced = cityB, []policy.SiteID{cityA, remote}
 		}, "rejoin city-a rejoin remote | runs-alone"},
+		{"one voter has found a new server in place of the primary", func(v *view) {
+			v.claimFor(cityB)
+			v.recorded, v.replaced = cityB, []policy.SiteID{cityA, remote}
+			v.sightings["r"].Members[cityB] = memberSighting{Silent: time.Minute, Stranger: true}
+		}, "| runs-alone"},
 		{"rebuild interrupted", func(v *view) {
 			v.claimFor(cityB)
 			v.lose(cityA)

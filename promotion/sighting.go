@@ -47,6 +47,7 @@ type memberSighting struct {
 	Ahead     bool          `json:"ahead,omitempty"`     // it is a replica with transactions that the primary lacks
 	Lacks     bool          `json:"lacks,omitempty"`     // it is a replica whose position went back
 	Unchecked bool          `json:"unchecked,omitempty"` // the voter has no usable DSN file, so it never finds the member silent
+	Stranger  bool          `json:"stranger,omitempty"`  // the last check has found another server at its address
 	// FlushFailed is set if the last flush of the voter has ended with an error, even one that counts as a reply.
 	FlushFailed bool `json:"flush_failed,omitempty"`
 	// Alone is set if any voter has seen it as a primary that does not wait, under the free register of the sighting.

@@ -523,6 +523,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 		s := memberSighting{Silent: since(m.replied), Unfit: len(m.pair.Obstacles) > 0, Alone: m.alone, Lacks: m.lacks}
 		s.Ahead = m.ahead != nil || m.Role == database.Replica && w.members[w.failover.Other(site)].forked != nil
 		s.Unchecked = badDSN(m.err)
+		s.Stranger = errors.Is(m.err, errStranger)
 		s.FlushFailed = m.flushFailed
 		s.Known = s.Silent < stale && now.Sub(m.answered) < checkExpiry
 		if !m.unflushed.IsZero() {
