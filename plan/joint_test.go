@@ -248,6 +248,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"an empty server is rebuilt":                             149632776,
 		"an empty server replaces a primary without its replica": 149633359,
 		"a voter restarts beside an empty new primary":           50027297,
+		"an empty replica is the only primary that answers":      390055794,
 		"the source is reverted during the promotion":            149633985,
 		"a failover without a majority takes the replica":        149634335,
 		"a write is lost in the second of the failure":           149634891,

@@ -117,8 +117,8 @@ func (r *databases) unknownHolder(s replicaSet, all records) string {
 	return holder
 }
 
-// unfinishedClaim returns the reason why a planned run must give way to an automatic promotion, or "".
-// Nothing cancels that promotion, so its member could become a second primary after the run.
+// unfinishedClaim returns the reason why the register forbids a planned run to leave from its source, or "".
+// Nothing cancels an automatic promotion, so its member could become a second primary after the run.
 func (r *databases) unfinishedClaim(s replicaSet) string {
 	if s.Failover == nil || !r.run.Planned() || !r.run.Promoting.IsZero() {
 		return ""
@@ -128,16 +128,16 @@ func (r *databases) unfinishedClaim(s replicaSet) string {
 	if err != nil || !s.Database.Paired(source.Site) { // in another metro, the register may be out of date
 		return ""
 	}
-	otherClaimed := now.State == register.Claimed && s.Database.Paired(now.Site) && now.Site != source.Site
+	otherNamed := now.State != register.Unknown && s.Database.Paired(now.Site) && now.Site != source.Site
 	switch {
-	case !otherClaimed:
+	case !otherNamed:
 		return ""
 	case now.Pending:
 		return fmt.Sprintf("the automatic promotion of %s at %s has not ended", s.Name, now.Site)
 	case s.at(now.Site).follows(source): // a working pair outranks the register
 		return ""
 	}
-	// The record of that promotion may not have left its site, and the source lacks the commits since.
+	// The source lacks commits: the record of a promotion has not left its site, or a new server has replaced the replica.
 	return fmt.Sprintf("the voters have chosen %s as the primary of %s, expected %s", now.Site, s.Name, source.Site)
 }
 
