@@ -276,6 +276,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the primary is reverted during a slow promotion":        377044299,
 		"a reverted former primary writes up to its former end":  371049082,
 		"the same, after it has been a replica":                  371040239,
+		"the same, with PostgreSQL":                              391086698,
 		"the same, at an isolated site":                          331002766,
 		"the same, and only one voter can see it":                371053025,
 		"the new primary returns as an earlier one":              381009709,

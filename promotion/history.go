@@ -54,7 +54,8 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 		h.inherited, h.promotedWith = before.Applied, before.logEnd()
 	}
 	h.errant, h.searched, h.wroteAsReplica = "", "", false
-	if !c.fenced() { // a rebuild by hand also ends as a primary with less
+	// A rebuild of MariaDB by hand also ends as a fenced primary with less. That of PostgreSQL ends as a replica.
+	if !c.fenced() || c.resumedSince(before) {
 		h.suspectRevert(site, c.Written, before.Applied)
 	}
 	switch {

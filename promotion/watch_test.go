@@ -61,6 +61,19 @@ func TestFailedPingsAreNoReturn(t *testing.T) {
 	}
 }
 
+// TestReplicaReturnsAsAFencedPrimary has a snapshot of PostgreSQL that the guard fences before the first check of a voter.
+func TestReplicaReturnsAsAFencedPrimary(t *testing.T) {
+	var before, c check
+	before.Role, before.Applied, before.pair.Boot = database.Replica, database.WAL{Timeline: 2, LSN: 900}, "first"
+	c.Role, c.Written, c.ReadOnly = database.Primary, database.WAL{Timeline: 1, LSN: 500}, true
+	c.pair.Boot, c.pair.Resumed = "second", c.Written
+	var h history
+	h.followPrimary(cityA, c, before, check{})
+	if h.suspected == nil {
+		t.Error("found no suspicion, expected one of a revert")
+	}
+}
+
 // TestSwapByHand has a record that names the replica of a free register. Each switchover looks like that before its claim.
 func TestSwapByHand(t *testing.T) {
 	for _, tc := range []struct{ held, leader, want bool }{
