@@ -335,6 +335,31 @@ func TestPromotionAfterTheFenceOfAFailover(t *testing.T) {
 	}
 }
 
+// TestReplicaReturnsAsAPrimaryBesideADeadOne reverts the replica to its time as the primary, while its successor is down.
+func TestReplicaReturnsAsAPrimaryBesideADeadOne(t *testing.T) {
+	for i, away := range []time.Duration{0, 0, 5 * time.Second, 5 * time.Second} {
+		for _, engine := range database.Engines() {
+			pairNight(t, engine, nil, func(ctx context.Context, w *world) []string {
+				w.locked(w.takeSnapshots)
+				w.execute(ctx, within(Switchover, "city-b"))
+				time.Sleep(3 * time.Second)
+				w.stopServer("city-b", 20*time.Second)
+				w.locked(func() {
+					replica := w.sites["city-a"]
+					replica.Revert(replica.snapshot)
+					replica.Fenced = i%2 == 1
+					replica.ShutDown(time.Now().Add(away))
+				})
+				time.Sleep(12 * time.Second)
+				alarms := w.criticalAlarms(ctx)
+				time.Sleep(20 * time.Second)
+				w.judgePair("city-b")
+				return alarms
+			}, "no member can be promoted automatically")
+		}
+	}
+}
+
 // TestHoldDelaysNoFailover loses the owner of a run together with the primary, before and just after the fence.
 func TestHoldDelaysNoFailover(t *testing.T) {
 	const lost = 40 * time.Second

@@ -134,12 +134,22 @@ func (t *task) readRole(ctx context.Context) error {
 	c, err := t.primary.InspectRole(ctx)
 	t.promotes = c.Role == database.Replica
 	t.closed = c.ReadOnly || t.promotes
-	// It can have returned from a snapshot since the check on which the decision rests.
-	known := err == nil && t.promotes && t.options.applied != nil
-	if known && database.ReplicaWentBack(c.Received, t.options.applied) {
-		return fmt.Errorf("its position went back from %s to %s", t.options.applied, c.Received)
+	if err != nil || t.options.applied == nil {
+		return err
 	}
-	return err
+	return checkKept(c, t.options.applied)
+}
+
+// checkKept returns an error if a member lacks log that it had applied as a replica. It can have returned from a
+// snapshot since the check on which the decision rests.
+func checkKept(c database.Condition, applied database.Position) error {
+	switch {
+	case c.Role == database.Replica && database.ReplicaWentBack(c.Received, applied):
+		return fmt.Errorf("its position went back from %s to %s", applied, c.Received)
+	case c.Role == database.Primary && database.WentBack(c.Written, applied):
+		return fmt.Errorf("it has become a primary at %s, and had %s as a replica", c.Written, applied)
+	}
+	return nil
 }
 
 func (t *task) checkOthers(ctx context.Context) error {

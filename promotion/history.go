@@ -31,7 +31,7 @@ type history struct {
 	served bool // it was seen open as a primary, and not as a replica since
 
 	applied database.Position // the highest that it had as a replica, under the current register
-	lacks   bool              // it is a replica that has less now
+	lacks   bool              // it has less now, as a replica or as a primary that no node has chosen
 
 	inherited database.Position // that it had applied before its promotion; nil if it is a replica, or this voter has missed that
 	// promotedWith is the end of its own log at that time. A new replica of MariaDB has applied more than it has logged.
@@ -48,10 +48,12 @@ type history struct {
 
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
 func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
-	h.applied, h.lacks = nil, false
+	h.applied = nil
 	h.served = h.served || c.Open
 	if before.Role == database.Replica {
 		h.inherited, h.promotedWith = before.Applied, before.logEnd()
+		// A snapshot of its time as the primary needs no promotion, so a claim would simply open it.
+		h.lacks = h.lacks || h.promotedWith != nil && database.WentBack(c.Written, h.promotedWith)
 	}
 	h.errant, h.searched, h.wroteAsReplica = "", "", false
 	// A rebuild of MariaDB by hand also ends as a fenced primary with less. That of PostgreSQL ends as a replica.
@@ -223,6 +225,9 @@ func (o *owner) followRecord(v *view) {
 				v.findRevert(site, m)
 			}
 			v.followPromotion(site, m)
+			if m.Role == database.Primary && site == v.recorded { // an operator may have chosen older data
+				m.lacks = false
+			}
 			seen := v.members[site]
 			seen.history = m.history
 			v.members[site] = seen
@@ -302,7 +307,7 @@ func (v view) bothAcknowledged(primary policy.SiteID) bool {
 	return r != nil && (r.Acknowledged || v.claimed(primary))
 }
 
-// lacks reports whether any voter has seen a replica with more log than it has now.
+// lacks reports whether any voter has seen a member as a replica with more log than it has now.
 func (v view) lacks(replica policy.SiteID) bool {
 	return v.anyVoter(func(s sighting) bool { return s.Members[replica].Lacks && s.Register.Token == v.register.Token })
 }

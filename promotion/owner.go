@@ -201,7 +201,7 @@ func (o *owner) view(now time.Time) view {
 			o.watcher.update(site, func(m *watched) {
 				m.ahead, m.alone = nil, false
 				if !v.claimed(site) { // otherwise, its promotion may not have ended
-					m.applied = nil
+					m.applied, m.lacks = nil, false
 				}
 			})
 		}

@@ -45,7 +45,7 @@ type memberSighting struct {
 	Known     bool          `json:"known,omitempty"`     // its role was read just now
 	Unfit     bool          `json:"unfit,omitempty"`     // its last known settings have an obstacle
 	Ahead     bool          `json:"ahead,omitempty"`     // it is a replica with transactions that the primary lacks
-	Lacks     bool          `json:"lacks,omitempty"`     // it is a replica whose position went back
+	Lacks     bool          `json:"lacks,omitempty"`     // it has less log than it had as a replica
 	Unchecked bool          `json:"unchecked,omitempty"` // the voter has no usable DSN file, so it never finds the member silent
 	Stranger  bool          `json:"stranger,omitempty"`  // the last check has found another server at its address
 	// FlushFailed is set if the last flush of the voter has ended with an error, even one that counts as a reply.

@@ -74,6 +74,23 @@ func TestReplicaReturnsAsAFencedPrimary(t *testing.T) {
 	}
 }
 
+func TestClaimChecksTheLogOfEitherRole(t *testing.T) {
+	applied, earlier := database.WAL{Timeline: 2, LSN: 900}, database.WAL{Timeline: 1, LSN: 500}
+	for name, tc := range map[string]struct {
+		state database.State
+		kept  bool
+	}{
+		"replica":               {database.State{Role: database.Replica, Received: applied}, true},
+		"promoted":              {database.State{Role: database.Primary, Written: database.WAL{Timeline: 3, LSN: 900}}, true},
+		"snapshot of a replica": {database.State{Role: database.Replica, Received: earlier}, false},
+		"snapshot of a primary": {database.State{Role: database.Primary, Written: earlier}, false},
+	} {
+		if err := checkKept(database.Condition{State: tc.state}, applied); (err == nil) != tc.kept {
+			t.Errorf("%s: found the error %v", name, err)
+		}
+	}
+}
+
 // TestSwapByHand has a record that names the replica of a free register. Each switchover looks like that before its claim.
 func TestSwapByHand(t *testing.T) {
 	for _, tc := range []struct{ held, leader, want bool }{
