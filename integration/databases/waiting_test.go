@@ -47,7 +47,7 @@ func (p twoServers) await(site, text string, met func(database.PairState) bool) 
 	testkit.Eventually(p.t, func() (err error) {
 		c := p.control(site)
 		defer c.Close()
-		if found, err = c.Pair(p.t.Context()); err == nil && !met(found) {
+		if found, _, err = c.Check(p.t.Context()); err == nil && !met(found) {
 			err = fmt.Errorf("%s: found %+v, expected %s", site, found, text)
 		}
 		return err
