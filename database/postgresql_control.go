@@ -167,6 +167,12 @@ const pgForked = `
 SELECT coalesce(max(left(name, 8)) FILTER (WHERE name LIKE '%.history') > max(left(name, 8)) FILTER (WHERE length(name) = 24), false) AS forked
 FROM pg_ls_waldir()`
 
+// pgUnreadable reports whether a replica has received log that it can't replay, as after a reverted primary has overwritten
+// the end of its log. It then ends each receiver before that connects. A backlog, a delay and a pause are other wait events.
+const pgUnreadable = `
+SELECT pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn() AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver)
+  AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval') AS unreadable`
+
 // pgTimeline returns the timeline of the newest log. A replica that has just begun to follow it does not show it elsewhere.
 const pgTimeline = `SELECT ('x' || max(left(name, 8)))::bit(32)::int AS newest FROM pg_ls_waldir() WHERE length(name) = 24`
 
@@ -413,6 +419,20 @@ const (
 // errNotConnected has no reason, because PostgreSQL writes it only to its log.
 var errNotConnected error = &Error{StatementFailed, errors.New("not connected to the primary yet; if this lasts, the log of this server has the reason")}
 
+// whyNotConnected returns ErrRebuild for a replica that can never connect, and else errNotConnected.
+func (c pgControl) whyNotConnected(ctx context.Context) error {
+	r, err := one(c.query(ctx, "SELECT * FROM ("+pgForked+") f, ("+pgUnreadable+") u"))
+	switch {
+	case err != nil:
+		return err
+	case r["forked"] == "t":
+		return fmt.Errorf("%w: %s", ErrRebuild, diverged)
+	case r["unreadable"] == "t":
+		return fmt.Errorf("%w; %w", errNotConnected, ErrUnreadableLog)
+	}
+	return errNotConnected
+}
+
 // connected waits until the replica receives changes from its primary, and returns the reason if it does not.
 func (c pgControl) connected(ctx context.Context, host, port string) error {
 	for began := time.Now(); ; {
@@ -427,11 +447,7 @@ func (c pgControl) connected(ctx context.Context, host, port string) error {
 		case found && r["diverged"] == "t":
 			return fmt.Errorf("%w: %s", ErrRebuild, diverged)
 		case time.Since(began) > connectTimeout:
-			r, err := one(c.query(ctx, pgForked))
-			if err == nil && r["forked"] == "t" {
-				err = fmt.Errorf("%w: %s", ErrRebuild, diverged)
-			}
-			return cmp.Or(err, errNotConnected)
+			return c.whyNotConnected(ctx)
 		}
 		if err := c.unblockAfter(ctx, began); err != nil {
 			return err

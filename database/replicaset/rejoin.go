@@ -109,7 +109,7 @@ func (j *Rejoin) Done() { *j = *j.cluster.Rejoin(j.db, j.site, j.log) }
 // Follow makes the member, whose lock the caller has, a replica with SQL. The error wraps
 // database.ErrRebuild if that is impossible.
 func (j *Rejoin) Follow(ctx context.Context, member, primary Session, site policy.SiteID) error {
-	err := j.follow(ctx, member, primary)
+	err := j.follow(ctx, member, primary, site)
 	if errors.Is(err, database.ErrRebuild) {
 		if j.tried = ""; j.Rebuilt {
 			j.Rebuilt = false
@@ -119,7 +119,7 @@ func (j *Rejoin) Follow(ctx context.Context, member, primary Session, site polic
 	return err
 }
 
-func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
+func (j *Rejoin) follow(ctx context.Context, member, primary Session, site policy.SiteID) error {
 	before, err := member.InspectRole(ctx)
 	if err == nil {
 		err = j.checkHistory(ctx, member, primary, before.Role)
@@ -135,6 +135,10 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session) error {
 	err = member.Follow(ctx, primary.Address())
 	if err == nil || errors.Is(err, database.ErrRebuild) || !again {
 		return err
+	}
+	if errors.Is(err, database.ErrUnreadableLog) { // a rebuild that reuses its data would replay the log of another history
+		failed := j.cluster.Amend(ctx, j.db.Name, site, func(p *Primary) { p.Diverged = including(p.Diverged, j.site, true) })
+		return cmp.Or(failed, fmt.Errorf("%w: %w", database.ErrRebuild, database.ErrUnreadableLog))
 	}
 	if needed, _ := primary.NeedsRebuild(ctx, before.State); needed {
 		return fmt.Errorf("%w: the primary has deleted log that it needs", database.ErrRebuild)

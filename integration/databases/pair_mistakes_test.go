@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -31,6 +31,7 @@ var pairMistakes = []pairMistake{
 	{"rewound-then-reverted", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-b") }},
 	{"rewound-then-reverted-kept", "postgresql", "8s", func(p *pair) { p.testRevertAfterPromotionByHand("city-a") }},
 	{"reverted-former-primary", "", "2s", (*pair).testRevertedFormerPrimary},
+	{"overwritten-remote", "postgresql", "2s", (*pair).testOverwrittenRemote},
 	{"reverted-former-primary-same-end", "mariadb", "2s", (*pair).testRevertToTheSameEnd},
 	{"restarted-former-primary", "mariadb", "2s", (*pair).testRestartedFormerPrimary},
 	{"empty-primary", "", "4s", func(p *pair) { p.testEmptyPrimary(false) }},
@@ -210,6 +211,35 @@ func (p *pair) testRevertedFormerPrimary() {
 	p.awaitSync()
 	p.stopClients()
 	p.checkSameRows("city-b")
+}
+
+// testOverwrittenRemote lets remote connect to a reverted former primary that has written past its position, while no node
+// runs. It then finds no valid record there, and ends each new connection at once, also to the new primary.
+func (p *pair) testOverwrittenRemote() {
+	s := p.servers
+	revert := p.snapshot("city-a")
+	time.Sleep(time.Second)
+	start := p.kill("city-a")
+	s.network.unplug("remote", "replicas") // it must not learn of the new timeline
+	p.awaitWrites("city-b", cities...)
+	p.stopClients()
+	startNodes := p.killNodes("")
+	revert()
+	start()
+	s.sql("city-a", "SET synchronous_commit = local; CREATE TABLE other AS SELECT 0::int8 FROM generate_series(1, 20000)")
+	s.sql("remote", "ALTER SYSTEM SET primary_conninfo = 'host=10.1.0.1 user=replicator'; SELECT pg_reload_conf()")
+	s.network.plug("remote", "replicas")
+	s.await("remote", "SELECT pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()", "t")
+	start = p.kill("city-a")
+	s.run("city-a", "mv", "city-a", "city-a.reverted") // only the damage at remote is to stay
+	s.run("city-a", "mv", "city-a.before", "city-a")
+	start()
+	startNodes()
+	p.awaitSync()
+	p.checkSameRows("city-b")
+	if kept := strings.Join(s.copies(), " "); !strings.Contains(kept, "/remote") {
+		p.t.Errorf("found %q, expected the former data of a full copy", kept)
+	}
 }
 
 // testRevertToTheSameEnd lets a reverted former primary give its last position to another transaction.
