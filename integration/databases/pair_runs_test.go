@@ -98,7 +98,7 @@ func (p *pair) testAbortedProtect() {
 	start()
 
 	p.awaitCritical("at remote has transactions that city-a lacks")
-	if copies := strings.Join(p.servers.copies(), " "); strings.Contains(copies, "remote.lost-") {
+	if copies := strings.Join(p.servers.copies(), " "); strings.Contains(copies, "/remote") {
 		p.t.Fatalf("found the copies %s, expected that remote keeps its data", copies)
 	}
 	const remedy = "pharos databases failover orders --to city-a"
