@@ -26,7 +26,7 @@ var (
 	ErrNotLocked = errors.New("the lock of the server was not taken")
 	// ErrRebuild is the error of Follow for a server that SQL can't turn into a replica.
 	ErrRebuild = errors.New("the server needs a rebuild")
-	// ErrUnreadableLog is an error of Follow. It can pass if the replica only waits for the rest of a record.
+	// ErrUnreadableLog is an error of Follow. It is final only if a second attempt has it too.
 	ErrUnreadableLog = errors.New("it can't replay the log that it has received")
 	// ErrPending is the error of a promotion that may still happen at any time. No other server must be
 	// opened then.

@@ -169,9 +169,12 @@ FROM pg_ls_waldir()`
 
 // pgUnreadable reports whether a replica has received log that it can't replay, as after a reverted primary has overwritten
 // the end of its log. It then ends each receiver before that connects. A backlog, a delay and a pause are other wait events.
+// A stream that has broken off inside of a record looks the same. But it ends with a page, and few records have over 32 KiB.
 const pgUnreadable = `
-SELECT pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn() AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver)
-  AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval') AS unreadable`
+SELECT received > applied AND ((received - '0/0') % 8192 <> 0 OR received - applied > 32768)
+  AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver)
+  AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval') AS unreadable
+FROM pg_last_wal_receive_lsn() received, pg_last_wal_replay_lsn() applied`
 
 // pgTimeline returns the timeline of the newest log. A replica that has just begun to follow it does not show it elsewhere.
 const pgTimeline = `SELECT ('x' || max(left(name, 8)))::bit(32)::int AS newest FROM pg_ls_waldir() WHERE length(name) = 24`
