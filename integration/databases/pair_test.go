@@ -74,7 +74,7 @@ func testPair(t *testing.T, engine string, create func(t *testing.T) engineOfPla
 	run("packet-loss", (*pair).testPacketLoss, 2*time.Minute, tier.AlsoBench)
 	run("clients", (*pair).testClients, time.Minute, tier.AlsoBench)
 	if engine == "postgresql" {
-		run("promoted-by-hand", (*pair).testPromotedByHand, 6*time.Minute)
+		run("promoted-by-hand", (*pair).testPromotedByHand, 6*time.Minute, tier.Alone) // it occupies all cores
 	}
 	for _, kind := range []string{"switchover", "failover"} {
 		if engine == "mariadb" { // a run of PostgreSQL takes the replica from the former primary first
