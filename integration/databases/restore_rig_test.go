@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/plan"
 )
@@ -232,6 +233,33 @@ func (r *restoring) awaitDone() {
 			return testkit.Final(err)
 		}
 		return err
+	})
+}
+
+// awaitReplicas waits until the last run has ended, and the lag of some members has been measured since. While it
+// rebuilds one of them, the lag of the others is unknown: a dry run passes only until that has lasted for the RPO.
+func (r *restoring) awaitReplicas(members ...string) {
+	r.t.Helper()
+	testkit.Eventually(r.t, func() error {
+		run, err := r.lastRun("remote")
+		if err == nil && !run.ended() {
+			err = fmt.Errorf("found %+v, expected that the run has ended", run)
+		}
+		return err
+	})
+	ended := time.Now()
+	testkit.Eventually(r.t, func() error {
+		out, _ := r.pharos(members[0], "", "databases", "orders", "-o", "json") // it fails with problems
+		var list []lag.Status
+		if err := json.Unmarshal([]byte(out), &list); err != nil || len(list) != 1 {
+			return fmt.Errorf("expected one database, found %v in\n%s", err, out)
+		}
+		for _, site := range members {
+			if m := list[0].Member(site); !m.Known() || !m.CompleteTo.After(ended) {
+				return fmt.Errorf("found %+v, expected a replica that is complete to %s", m, ended.UTC())
+			}
+		}
+		return nil
 	})
 }
 

@@ -101,6 +101,7 @@ func testRestoreAfterLoss(t *testing.T, e restorable) {
 		r.must("remote", "yes\n", "site", "readmit", site, "--reason", "INC-12")
 	}
 	members := startChecker(t, e.engineOfPlan, "checker")
+	r.awaitReplicas(cities...)
 	if out := r.execute("city-a", "failback", "to-remote"); strings.Contains(out, "restored") {
 		t.Errorf("expected the promotion of a replica, found\n%s", out)
 	}
