@@ -236,8 +236,8 @@ func (r *restoring) awaitDone() {
 	})
 }
 
-// awaitReplicas waits until the last run has ended, and the lag of some members has been measured since. While it
-// rebuilds one of them, the lag of the others is unknown: a dry run passes only until that has lasted for the RPO.
+// awaitReplicas waits until the last run has ended, and the lag of some members has been measured since. A rebuilt
+// member looks like a second primary until it follows. No positions are recorded meanwhile, so the next lag can be too high.
 func (r *restoring) awaitReplicas(members ...string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, func() error {
