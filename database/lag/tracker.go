@@ -42,6 +42,7 @@ type member struct {
 
 	// Of a primary:
 	written     history   // also while there are several primaries
+	recorded    time.Time // of its last position in tracker.history
 	unconfirmed time.Time // start of the time with too few replicas that confirm commits; zero if there are enough
 	stalled     bool      // see Member.Stalled
 	steady      time.Time // see Member.Steady
@@ -149,6 +150,7 @@ func (t *tracker) record(p *member) {
 	unasked := slices.ContainsFunc(t.members, func(m *member) bool { return errors.Is(m.err, errNotMeasured) })
 	if _, err := t.primary(); err == nil && !unasked {
 		t.history.add(p.read, p.state.Written)
+		p.recorded = p.read
 	}
 }
 
@@ -224,12 +226,14 @@ func (m *member) confirmedBy(s database.Standby) bool {
 }
 
 func (t *tracker) addReplica(m *member, last database.State) {
-	m.written, m.following = nil, m.read
+	m.written, m.recorded, m.following = nil, time.Time{}, m.read
 	m.received = t.history.advance(m.received, last.Received, m.state.Received)
 	m.applied = t.history.advance(m.applied, last.Applied, m.state.Applied)
 	p, err := t.primary()
 	measured := err == nil && m.read.Sub(p.read) <= maxSkew
-	if !measured || m.received.IsZero() || m.diverged {
+	// No position is recorded while there are several primaries. An old one would make the replica seem behind.
+	interrupted := measured && !p.recorded.IsZero() && p.recorded.Before(p.read)
+	if !measured || interrupted || m.received.IsZero() || m.diverged {
 		return
 	}
 	m.known, m.receivedLag, m.appliedLag = m.read, rounded(m.read.Sub(m.received)), nil

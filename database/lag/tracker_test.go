@@ -551,3 +551,18 @@ func TestFormerPrimaryIsReachedFirst(t *testing.T) {
 		t.Errorf("after the node has reached c: found %s, expected no time", text(m))
 	}
 }
+
+// A rebuilt member is a primary for some seconds. When it stops, the other replica may be measured before the primary.
+func TestNoLagAfterASecondPrimary(t *testing.T) {
+	r := newRig()
+	r.pass(3, "b", "c")
+	r.states["b"] = &database.State{Role: database.Primary, ReadOnly: true, Written: r.states["a"].Written}
+	r.pass(6, "c")
+	at := r.now.Add(500 * time.Millisecond)
+	r.add(r.members[0], *r.states["a"], nil, at, at)
+	r.add(r.members[1], database.State{}, errors.New("connection refused"), at, at)
+	r.add(r.members[2], *r.states["c"], nil, at, at)
+	if s := r.status(at); s.Missed(s.Member("c")) {
+		t.Errorf("found %s, expected no lag above the RPO", text(s.Member("c")))
+	}
+}
