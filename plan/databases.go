@@ -39,6 +39,8 @@ type databases struct {
 	far      *members            // outside the pair of a switchover, which does not depend on them
 	quiet    quietPeriod         // of a failover within a pair
 	holds    holds
+
+	fenceChecked time.Time // start of the last recheckFence
 }
 
 // replicaSet has the members of one database.

@@ -36,6 +36,12 @@ func (m *member) errant(ctx context.Context, primary *member) (*Errant, error) {
 // run must lose nothing, and no fence is perfect: it first looks for writes that have passed the fence.
 // A replica is searched only before its rebuild, because it keeps its own transactions otherwise.
 func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
+	if returned := m.Is(database.Primary) && !m.former; returned && !r.run.Planned() {
+		if err := r.outrankVoters(ctx, m, primary); err != nil {
+			m.rejoin.Postpone(err)
+			return false
+		}
+	}
 	m.former = m.former || m.Is(database.Primary)
 	if !r.run.Planned() {
 		r.measureLoss(ctx, m, primary)

@@ -163,7 +163,9 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	defer r.unlockPairs() // an automatic failover may be needed before the next attempt
 	var closed Question
 	for _, s := range r.sets {
-		if r.run.overtaken(s.Database, all.primaries[s.Name]) {
+		// An earlier owner may have opened it after an automatic failover. The guard fences it.
+		awaitsFence := !s.paired() && !s.restored && s.target.Open() && s.target.replaced(all)
+		if r.run.overtaken(s.Database, all.primaries[s.Name]) && !awaitsFence {
 			continue
 		}
 		if s.target.Open() && !s.restored || all.promoting(s.Name, r.run.To) {

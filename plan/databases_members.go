@@ -26,6 +26,7 @@ type member struct {
 	claimed      bool  // see claimedByVoters
 	superseded   bool  // see supersededByVoters
 	former       bool  // it was a primary, and is no replica yet
+	wasReplica   bool  // at any inspection of this owner
 	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
 	copying      bool  // the rebuild program runs
 	unfenced     error // of the last fence; nil if it succeeded
@@ -140,6 +141,7 @@ func (a *members) refresh(ctx context.Context, read func(replicaset.Session, con
 		if m.Read.IsZero() || due(m) {
 			m.Inspect(ctx, read)
 			m.followPosition()
+			m.wasReplica = m.wasReplica || m.Is(database.Replica)
 		}
 	})
 	return nil

@@ -13,8 +13,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// fencedStateAge is the time for which the step sync of a planned run relies on the last state of a fenced member.
-// The step fence has just read it, and promoteTarget reads it again.
+// fencedStateAge is the time for which a run relies on the last state of a fenced member. It is less than any failover.after.
 const fencedStateAge = 500 * time.Millisecond
 
 // replayTime is the time after which the step sync ends the queries at the target that keep it from applying its log.
@@ -190,17 +189,17 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 		r.repoint(ctx, s)
 	}
 	// Storing takes time, the restart of a server can end its fence, and a write may have passed it.
-	if c := r.checkFenced(ctx); !c.Met {
-		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
-	}
-	if m.Err != nil {
-		return m.Err
+	if err := r.recheckFence(ctx, m); err != nil {
+		return err
 	}
 	if _, reason := r.behind(s); reason != "" {
 		return errors.Join(errors.New(reason), r.breakCycle(ctx, s))
 	}
 	if repoints && !r.run.Planned() {
 		r.repoint(ctx, s)
+	}
+	if err := r.recheckIfStale(ctx, s); err != nil {
+		return err
 	}
 	prepare := m.Session.Promote
 	if s.paired() {
@@ -211,7 +210,29 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if err := prepare(ctx); err != nil {
 		return err
 	}
+	if err := r.recheckIfStale(ctx, s); err != nil {
+		return err
+	}
 	return m.Session.Open(ctx)
+}
+
+// recheckIfStale is recheckFence for a failover out of a pair whose last check is old. Such a run may have no hold.
+// The voters can then replace its source, until they see that its target is a primary.
+func (r *databases) recheckIfStale(ctx context.Context, s replicaSet) error {
+	leavesPair := s.Failover != nil && !s.paired()
+	if !leavesPair || r.run.Planned() || time.Since(r.fenceChecked) < fencedStateAge {
+		return nil
+	}
+	return r.recheckFence(ctx, s.target)
+}
+
+// recheckFence returns an error unless the target is reachable, and no other member accepts writes. It fences those that do.
+func (r *databases) recheckFence(ctx context.Context, target *member) error {
+	r.fenceChecked = time.Now()
+	if c := r.checkFenced(ctx); !c.Met {
+		return errors.Join(errors.New(c.Text), r.blockWrites(ctx))
+	}
+	return target.Err
 }
 
 // repoint makes the other replicas follow the target. The step protect repeats a failed attempt.

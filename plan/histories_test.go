@@ -319,17 +319,12 @@ func TestFailoverAfterASwapByHand(t *testing.T) {
 // The other nodes have only the record of the voters until the run has ended.
 func TestPromotionAfterTheFenceOfAFailover(t *testing.T) {
 	for _, engine := range database.Engines() {
-		n := randomJointNight(599749080)
-		n.engine = engine
-		n.faults = []fault{
-			{call: "store run", number: 4, effect: "cut", length: 15 * time.Second},
-			{call: "fenced", number: 1, effect: "restart", site: "city-a", length: 3 * time.Second},
-		}
+		n := lonelyFailover(engine, 15*time.Second, fault{call: "fenced", number: 1, effect: "restart", site: "city-a", length: 3 * time.Second})
 		w := simulate(t, n.schedule, nil, n.play)
 		if len(w.violations) > 0 {
 			t.Error(w.report())
 		}
-		if !slices.ContainsFunc(w.history, func(line string) bool { return strings.Contains(line, "promote city-b") }) {
+		if !w.logged("promote city-b") {
 			t.Errorf("%s: expected that the voters promote city-b:\n%s", engine, strings.Join(w.history, "\n"))
 		}
 	}

@@ -259,6 +259,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the voters promote the target of a taken-over failover": 149637547,
 		"the owner crashes during a withdrawal":                  312003556,
 		"a failover fences the successor of its source":          599749080,
+		"the source dies while its failover is frozen":           388015577,
 		"a switchover misses an automatic failover":              315000306,
 		"a replica with a write of its own returns":              317000976,
 		"the voters promote when it is too late for a rollback":  317001504,

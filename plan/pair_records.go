@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -63,16 +64,47 @@ func (r *Run) recordTime(d *Database) time.Time {
 	return at
 }
 
-// mayHaveMissedPromotion reports whether a failover out of a pair has last seen a primary there whose partner is no replica.
-// The voters may have promoted it, because the run has no hold without a majority. Their record can arrive at any later time.
+// mayHaveMissedPromotion reports whether a failover out of a pair has last seen a primary there that the voters may have
+// promoted. The run has no hold without a majority, and their record can arrive at any later time.
 func (r *databases) mayHaveMissedPromotion(s replicaSet) bool {
 	if r.run.Planned() || s.paired() {
 		return false
 	}
-	inPair := func(role database.Role) bool {
-		return slices.ContainsFunc(s.others, func(m *member) bool { return s.Database.Paired(m.Site) && m.Is(role) })
+	return slices.ContainsFunc(s.others, func(m *member) bool {
+		if !s.Database.Paired(m.Site) || !m.Is(database.Primary) {
+			return false
+		}
+		partner := s.at(s.Failover.Other(m.Site))
+		return m.wasReplica || !partner.Is(database.Replica)
+	})
+}
+
+// outrankVoters stores the record of a failover out of a pair again, before the run replaces the data of a primary there
+// whose promotion this owner has noticed. If the record of the voters won, the nodes would fence the target, and no primary would be left.
+// It returns an error if the member must keep its data.
+func (r *databases) outrankVoters(ctx context.Context, m, target *member) error {
+	db := m.Database
+	if !db.Paired(m.Site) || db.Paired(target.Site) {
+		return nil
 	}
-	return inPair(database.Primary) && !inPair(database.Replica)
+	known, err := r.cluster.Members.Read(ctx, db.Name)
+	if err != nil {
+		return err
+	}
+	next := known.Primary
+	switch {
+	case known.Site == target.Site:
+		// Without that sign, a former owner must not outrank the later runs of which it has no record.
+		if promotedSince := m.wasReplica && target.Open(); !promotedSince {
+			return nil
+		}
+	case known.Run == "" && target.Open(): // the record of the voters has arrived
+		next = replicaset.Primary{Site: target.Site, Run: r.run.ID, Unclaimed: true}
+	default:
+		return errors.New(movedMeanwhile(known.Primary))
+	}
+	next.Started = slices.MaxFunc([]time.Time{time.Now(), known.Next()}, time.Time.Compare)
+	return r.cluster.Members.RecordPromotion(ctx, db, next, r.run.Author)
 }
 
 // failedOver returns the reason why a run must not continue after a promotion in a pair, or "".

@@ -105,7 +105,7 @@ func (v view) forbidsClaim(d decision) bool {
 	if v.claimed(v.failover.Other(d.primary)) { // the obstacles were checked before that claim
 		return v.bothAcknowledged(d.primary)
 	}
-	return len(d.obstacles) > 0
+	return len(d.obstacles) > 0 || v.rival(d.primary) != ""
 }
 
 // fenceReverted fences each primary whose position went back, whichever member is claimed. Each commit would add to the loss.
@@ -265,7 +265,12 @@ func (v view) mustRelease(primary policy.SiteID) bool {
 // detached returns the members that must be made replicas of the primary.
 func (v view) detached(primary policy.SiteID) []policy.SiteID {
 	paired := func(site policy.SiteID) bool { return v.failover.Other(site) != "" }
-	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding, v.cutOff), paired)
+	list := slices.DeleteFunc(slices.Concat(v.replaced, v.rebuilding), paired)
+	for site, m := range v.outsiders {
+		if m.cutOff {
+			list = append(list, site)
+		}
+	}
 	if v.replicaDetached(primary) {
 		list = append(list, v.failover.Other(primary))
 	}

@@ -55,6 +55,8 @@ type owner struct {
 	ended  chan *attempt
 	work   supervise.WaitGroup
 
+	mayLackRecord atomic.Bool // of the view of the last round
+
 	// Only the goroutine of run uses the fields below.
 	attempts  map[action]*attempt // of the actions that are necessary or running
 	running   *attempt            // the action that has locks; nil if there is none. Rejoins run beside it.
@@ -106,6 +108,9 @@ func (o *owner) run(ctx context.Context) {
 		}
 	}
 	o.readFacts(ctx)
+	for _, m := range o.watcher.outsideReplicas() {
+		o.work.Go(ctx, func() { o.watchForRival(ctx, m) })
+	}
 	o.work.Go(ctx, func() {
 		for supervise.Sleep(ctx, factsInterval) {
 			o.readFacts(ctx)
@@ -162,6 +167,7 @@ func (o *owner) round(ctx context.Context, now time.Time) {
 	}
 	d := decide(v)
 	o.followRegister(v, d, now)
+	o.mayLackRecord.Store(v.mayLackRecord(d.primary))
 	maps.DeleteFunc(o.attempts, func(a action, at *attempt) bool {
 		waits := at.err != nil && now.Sub(at.due) < maxBackoff // keeps its backoff
 		return at.cancel == nil && !waits && !slices.Contains(d.actions, a)

@@ -23,12 +23,12 @@ type view struct {
 	own       sighting
 	sightings map[policy.NodeID]sighting // those that are fresh, also own
 	members   map[policy.SiteID]memberView
+	outsiders map[policy.SiteID]outsider
 	awake     time.Duration // for which this node has run without a pause
 	inSync    time.Duration // since any voter has seen the pair in sync
 	inSyncAt  time.Time
 
 	released   policy.SiteID   // the primary when this node last saw a free register; "" if it never did
-	cutOff     []policy.SiteID // members outside the pair that can't catch up
 	rebuilding []policy.SiteID // members whose rebuild has begun or is unavoidable, and has not ended
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -137,7 +138,7 @@ type watcher struct {
 
 	mu        sync.Mutex // guards the fields below
 	members   map[policy.SiteID]*watched
-	cutOff    map[policy.SiteID]bool // the members outside the pair that can't catch up
+	outsiders map[policy.SiteID]outsider
 	peers     map[policy.NodeID]received
 	echoes    map[policy.NodeID]int64 // Sent of the last sighting, also if that did not count
 	ticked    time.Time               // last sign that this node runs
@@ -150,8 +151,8 @@ func newWatcher(cfg Config, p *pair, redials limit) *watcher {
 	f := p.db.Failover
 	return &watcher{
 		pair: p, redials: redials, failover: f, self: cfg.Node, voters: cfg.Voters, observe: cfg.Observe,
-		cutOff:  map[policy.SiteID]bool{},
-		members: map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
+		outsiders: map[policy.SiteID]outsider{},
+		members:   map[policy.SiteID]*watched{f.Pair[0]: {}, f.Pair[1]: {}}, peers: map[policy.NodeID]received{}, echoes: map[policy.NodeID]int64{},
 	}
 }
 
@@ -170,10 +171,8 @@ func (w *watcher) run(ctx context.Context) {
 			all.Go(ctx, func() { w.searchErrant(ctx, site) })
 		}
 	}
-	for _, m := range w.pair.db.Members {
-		if !w.observe && !m.RestoreOnly && !w.pair.db.Paired(m.Site) {
-			all.Go(ctx, func() { w.watchOutside(ctx, m.Site) })
-		}
+	for _, m := range w.outsideReplicas() {
+		all.Go(ctx, func() { w.watchOutside(ctx, m.Site) })
 	}
 }
 
@@ -541,11 +540,7 @@ func (w *watcher) fill(v *view, now, changed time.Time) {
 		}
 		v.members[site] = next
 	}
-	for site, cutOff := range w.cutOff {
-		if cutOff {
-			v.cutOff = append(v.cutOff, site)
-		}
-	}
+	v.outsiders = maps.Clone(w.outsiders)
 	v.sightings = map[policy.NodeID]sighting{}
 	for name, r := range w.peers {
 		if now.Sub(r.at) < stale {

@@ -125,7 +125,7 @@ func (g *Guard) guard(ctx context.Context, db *database.Config, m *Member, r Rec
 		}
 	case m.Is(database.Primary) && r.Move.Promoting && r.Move.RolledBack: // the voters have fenced it, and wait for the record
 		g.promoted(ctx, db, r, m.Site)
-	case m.Is(database.Replica) && m.State.Stopped == "" && g.replicates(ctx, db, m.Site, r.Site):
+	case m.Is(database.Replica) && m.State.Stopped == "" && g.replicates(ctx, db, m.Site, r.Site) && !m.mayBePromoted(ctx, r):
 		g.removeReplaced(ctx, r.Primary, func(site policy.SiteID) bool { return site == m.Site })
 	}
 	g.recordFence(m, failed)
@@ -145,6 +145,20 @@ func (g *Guard) replicates(ctx context.Context, db *database.Config, site, prima
 		}
 	}
 	return false
+}
+
+// mayBePromoted reports whether a failover that has missed an automatic promotion may still promote a replica outside
+// the pair. Its owner then has the lock. That member must stay replaced, or nobody would fence or rebuild it.
+func (m *Member) mayBePromoted(ctx context.Context, r Record) bool {
+	if r.Run != "" || m.Database.Paired(m.Site) {
+		return false
+	}
+	defer m.Disconnect() // releases the lock
+	if m.Lock(ctx) != nil {
+		return true
+	}
+	m.Inspect(ctx, Session.InspectRole) // it may have been promoted before the lock was free
+	return !m.Is(database.Replica)
 }
 
 // follows reports whether the member at a site is a replica of that at another site. It asks only these two.

@@ -3,7 +3,6 @@ package promotion
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
@@ -11,10 +10,7 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// This file has the checks that find members which need a repair. They are slower than those of watch.go.
-
-// outsideInterval is the time between two checks of a member outside the pair.
-const outsideInterval = 5 * time.Second
+// This file has the search for errant transactions. It is slower than the checks of watch.go.
 
 // searchErrant looks for transactions of a replica's own whenever it has written one, until ctx ends.
 func (w *watcher) searchErrant(ctx context.Context, site policy.SiteID) {
@@ -65,49 +61,4 @@ func (v view) errant(site policy.SiteID) string {
 func (v view) givenUp(site policy.SiteID) bool {
 	promotion := !v.promoted.IsZero() // a withdrawn switchover lists members as replaced too
 	return promotion && slices.Contains(v.replaced, site) && !v.members[site].wroteAsReplica
-}
-
-// watchOutside finds out whether a replica outside the pair can catch up, until ctx ends.
-func (w *watcher) watchOutside(ctx context.Context, site policy.SiteID) {
-	var last database.State
-	for supervise.Sleep(ctx, outsideInterval) {
-		state, cutOff := w.checkOutside(ctx, site, last)
-		last = state
-		w.mu.Lock()
-		w.cutOff[site] = cutOff
-		w.mu.Unlock()
-	}
-}
-
-// checkOutside reports whether a replica has stopped, and the primary has deleted the log that it needs. It leaves a
-// replica alone that an operator has stopped, that gets its log from an archive, or that has more than the primary.
-func (w *watcher) checkOutside(ctx context.Context, site policy.SiteID, last database.State) (_ database.State, cutOff bool) {
-	i := slices.IndexFunc(w.failover.Pair[:], func(s policy.SiteID) bool { return w.member(s).Open && w.member(s).err == nil })
-	if i < 0 {
-		return database.State{}, false
-	}
-	ctx, cancel := context.WithTimeout(ctx, outsideInterval)
-	defer cancel()
-	member, err := w.dial(ctx, site)
-	if err != nil {
-		return database.State{}, false
-	}
-	defer member.Close()
-	c, err := member.InspectRole(ctx)
-	if err != nil || c.Role != database.Replica || c.Stopped == "" {
-		return database.State{}, false
-	}
-	written := w.member(w.failover.Pair[i]).Written
-	stuck := last.Received != nil && last.Received.Covers(c.Received)
-	behind := written != nil && written.Covers(c.Received)
-	if !stuck || !behind {
-		return c.State, false
-	}
-	source, err := w.dial(ctx, w.failover.Pair[i])
-	if err != nil {
-		return c.State, false
-	}
-	defer source.Close()
-	cutOff, _ = source.NeedsRebuild(ctx, c.State) // the next check repeats it
-	return c.State, cutOff
 }
