@@ -29,6 +29,7 @@ type member struct {
 	wasReplica   bool  // at any inspection of this owner
 	needsRebuild bool  // SQL is not enough, or an earlier owner has begun a rebuild
 	copying      bool  // the rebuild program runs
+	fencedHere   bool  // this owner has found it open, and has fenced it
 	unfenced     error // of the last fence; nil if it succeeded
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched   bool

@@ -69,6 +69,9 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 	if claims := r.checkClaims(); !claims.Met {
 		return claims
 	}
+	if own := r.checkOwnFence(ctx); c.Met && !own.Met {
+		return own
+	}
 	if c.Met && !held.Met {
 		return held
 	}

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -86,6 +89,32 @@ func (r *databases) checkHolds(ctx context.Context) Condition {
 	for _, s := range r.sets {
 		if s.Failover != nil && !r.holds.taken {
 			return Condition{Text: fmt.Sprintf("the voters could still open %s", s.Name), Change: "block writes"}
+		}
+	}
+	return Condition{Met: true}
+}
+
+// checkOwnFence is futile if a planned run has found its source fenced, and a voter at that site is unreachable.
+// That voter may have set the fence. Without a majority it can't read the hold, and lifts its own fence all the same.
+func (r *databases) checkOwnFence(ctx context.Context) Condition {
+	if !r.run.Planned() || !r.run.Promoting.IsZero() {
+		return Condition{Met: true}
+	}
+	for _, s := range r.sets {
+		source, err := s.source()
+		promotedByEarlierOwner := s.target.Is(database.Primary) && !s.restored
+		if err != nil || !s.Database.Paired(source.Site) || source.fencedHere || source.State.Writable || promotedByEarlierOwner {
+			continue
+		}
+		status, err := r.cluster.State(ctx)
+		if err != nil {
+			return unchecked(err)
+		}
+		for _, n := range r.nodes {
+			answers := slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == n.Name && m.Reachable })
+			if n.Site == source.Site && !answers {
+				return Condition{Text: fmt.Sprintf("%s was fenced already, and the unreachable node %s could lift that fence: repeat the run when that node answers, or fail over", source, n.Name), futile: true}
+			}
 		}
 	}
 	return Condition{Met: true}

@@ -13,7 +13,7 @@ import (
 	"github.com/scloudstack/pharos/promotion"
 )
 
-// In these nights, a node without a majority fails over to remote, so the voters have neither its record nor its hold.
+// In these nights, the owner of a run or a voter has no majority, so the voters can lack both the record and the hold of the run.
 
 // lonelyFailover returns a failover whose owner is cut off before its fence.
 func lonelyFailover(engine database.Engine, cut time.Duration, faults ...fault) jointNight {
@@ -84,6 +84,28 @@ func TestSourceDiesDuringALonelyFailover(t *testing.T) {
 				t.Errorf("the voters have promoted city-b: %v, expected %v\n%s", promoted, tt.votersPromote, w.report())
 			}
 		})
+	}
+}
+
+// TestFenceOfARunFollowsThatOfAVoter lets a voter that is cut off fence the primary. That fence is lifted, and a switchover sets
+// its own before the voter has checked the primary again.
+func TestFenceOfARunFollowsThatOfAVoter(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cutAt, isolatedAt int // numbers of the records of the run
+		isolated          time.Duration
+	}{
+		"the voter has lifted it": {4, 6, 5897 * time.Millisecond},
+		"another has lifted it":   {2, 3, 5047 * time.Millisecond},
+	} {
+		n := randomJointNight(240171422)
+		n.faults = []fault{
+			{call: "store run", number: tt.cutAt, effect: "cut", node: "edge-a", length: 15 * time.Second},
+			{call: "store run", number: tt.isolatedAt, effect: "isolate", site: "city-b", length: tt.isolated},
+			{call: "promote", number: 1, effect: "crash", length: 5 * time.Second},
+		}
+		if w := simulate(t, n.schedule, nil, n.play); len(w.violations) > 0 || !w.logged("edge-a: fence city-a") {
+			t.Errorf("%s: expected a fence of edge-a, and no violation:\n%s", name, w.report())
+		}
 	}
 }
 

@@ -232,7 +232,8 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 
 // execution returns the resources of a run, which the caller must close. owns is nil in a dry run.
 func (r *Runner) execution(plan Plan, run *Run, log *slog.Logger, owns func(context.Context) error) *execution {
-	x := &execution{host: r.host, plan: plan, run: run, cluster: r.cluster, log: log, owns: owns, observe: r.config().Observe, comparisons: r.comparisons}
+	cfg := r.config()
+	x := &execution{host: r.host, plan: plan, run: run, cluster: r.cluster, log: log, owns: owns, observe: cfg.Observe, nodes: cfg.Nodes, comparisons: r.comparisons}
 	for _, kind := range r.kinds {
 		if res := kind(x); res != nil {
 			x.resources = append(x.resources, res)

@@ -58,7 +58,8 @@ type execution struct {
 	// owns returns an error if another node may have continued the run. It is nil in a dry run,
 	// which takes no locks.
 	owns    func(context.Context) error
-	observe bool // see Config.Observe
+	observe bool   // see Config.Observe
+	nodes   []Node // see Config.Nodes
 }
 
 // step returns the code of a step, which must be a key of steps.

@@ -348,7 +348,12 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		}
 		return err
 	case toOpen:
-		return o.pair.reopen(ctx, a.Site, with)
+		err := o.pair.reopen(ctx, a.Site, with)
+		// A run can fence it again before the next check. And the node that has the lock may have done both.
+		if err == nil || errors.Is(err, database.ErrLocked) {
+			o.watcher.update(a.Site, func(m *watched) { m.fencedHere = time.Time{} })
+		}
+		return err
 	case toRejoin:
 		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
 			return errKept
