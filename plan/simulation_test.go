@@ -296,6 +296,10 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 		if runs, _ := r.RunsAndRequests(ctx); slices.ContainsFunc(runs, func(x Run) bool { return x.ID == run.ID }) {
 			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
+		} else if w.switchedOffWith(run) { // no node can continue it, so the operator starts it again
+			if again, err := w.start(ctx, r, run.Request); err == nil {
+				run = again
+			}
 		}
 		if (run.State.Final() || w.needsChoice(ctx)) && w.quiet() {
 			return run
@@ -303,6 +307,16 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 	}
 	w.locked(func() { w.violate("%s does not end: %s at %s: %s", run.Kind, run.State, run.Step, run.Problem) })
 	return run
+}
+
+// switchedOffWith reports whether the operator has switched off all nodes that have the record of a run.
+func (w *world) switchedOffWith(run Run) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
+		_, has := n.entries[policy.EntryKey{Kind: policy.KindRun, Key: run.ID}]
+		return has && w.sites[n.Site].off.IsZero()
+	})
 }
 
 // start starts a run if its dry run has no obstacles. The operator accepts any loss of data.
