@@ -78,8 +78,11 @@ func (l *load) untilDue() time.Duration {
 	return time.Until(l.due)
 }
 
+// insertTimeout limits one attempt of a client, with its connection.
+const insertTimeout = 2 * time.Second
+
 func (l *load) insert(ctx context.Context, c client, row string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, insertTimeout)
 	defer cancel()
 	err := c.insert(ctx, row)
 	if err == nil {

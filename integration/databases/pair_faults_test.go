@@ -260,7 +260,10 @@ func (p *pair) testStaleReplica() {
 	}
 	if p.servers.name == "postgresql" {
 		// It ran alone, and still does after a restart. So the runbook keeps clients away until it is fenced.
+		// The customers continue, but none may still have the former answer, or be connecting to that address.
 		p.members.stop()
+		const ttl = time.Second
+		time.Sleep(ttl + insertTimeout)
 	}
 	restore()
 	testkit.Eventually(p.t, func() error { // the operator's decision stands
