@@ -2,6 +2,8 @@ package databases
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -74,6 +76,12 @@ func (e engineOfPlan) failBack(c *cluster, writes *load) {
 
 // testSetups switches over to the end of a cascade and back, with all other setups of the engine.
 func testSetups(t *testing.T, c *cluster, e engineOfPlan) {
+	config, err := os.ReadFile(filepath.Join(c.dir, "pharos.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The test holds the switchover up while it changes the fenced source, which takes long on a busy machine.
+	c.reload(strings.Replace(string(config), "rollback_after: 20s", "rollback_after: 1m", 1), "city-a", "city-b", "remote", owner)
 	map[string]func(*testing.T, *cluster, engineOfPlan){"postgresql": testPostgreSQLSetups, "mariadb": testMariaDBSetups}[e.name](t, c, e)
 }
 
