@@ -347,7 +347,7 @@ func TestReplicaReturnsAsAPrimaryBesideADeadOne(t *testing.T) {
 				})
 				time.Sleep(12 * time.Second)
 				alarms := w.criticalAlarms(ctx)
-				time.Sleep(20 * time.Second)
+				time.Sleep(30 * time.Second) // a first rebuild can begin before the record asks for a full copy
 				w.judgePair("city-b")
 				return alarms
 			}, "no member can be promoted automatically")
