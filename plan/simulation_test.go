@@ -310,13 +310,20 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 }
 
 // switchedOffWith reports whether the operator has switched off all nodes that have the record of a run.
-func (w *world) switchedOffWith(run Run) bool {
+// It reports false if no node has the record: such a run was lost, and must fail the night.
+func (w *world) switchedOffWith(run Run) (off bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
-		_, has := n.entries[policy.EntryKey{Kind: policy.KindRun, Key: run.ID}]
-		return has && w.sites[n.Site].off.IsZero()
-	})
+	for _, n := range w.nodes {
+		if _, has := n.entries[policy.EntryKey{Kind: policy.KindRun, Key: run.ID}]; !has {
+			continue
+		}
+		if w.sites[n.Site].off.IsZero() {
+			return false
+		}
+		off = true
+	}
+	return off
 }
 
 // start starts a run if its dry run has no obstacles. The operator accepts any loss of data.
