@@ -217,8 +217,8 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last replica
 	}
 	m, err := s.source(replaced...)
 	switch {
-	case err != nil && !r.run.Planned() && (r.run.Blocked.IsZero() || primaries(err) == 0 && r.downBeforeFence(s)):
-		return nil, nil // it was lost before this run, so no owner has fenced it
+	case err != nil && !r.run.Planned() && r.lostBeforeFence(s, err):
+		return nil, nil // no owner has fenced it
 	case err != nil:
 		return nil, errors.New(s.noSource(err))
 	case m.State.Open:
@@ -233,6 +233,19 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last replica
 		return nil, fmt.Errorf("%s: %w", m, err)
 	}
 	return m, nil
+}
+
+// lostBeforeFence reports whether a failover that finds no source has nothing to open. noSource is the error of its search.
+func (r *databases) lostBeforeFence(s replicaSet, noSource error) bool {
+	switch {
+	case !r.run.mayBeFenced():
+		return true
+	case !r.run.Blocked.IsZero():
+		return primaries(noSource) == 0 && r.downBeforeFence(s)
+	}
+	// An earlier owner may have fenced any member that it reached, and sent no record of that.
+	lostSince := func(m *member) bool { return m.Err != nil && !r.downBefore(m, r.run.Started) }
+	return primaries(noSource) > 0 || !slices.ContainsFunc(s.others, lostSince)
 }
 
 // promotedByHand returns a member besides the source that accepts writes and does not replicate, or nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
@@ -118,12 +119,14 @@ func (r *databases) passedFence(ctx context.Context) string {
 // downBeforeFence reports whether a restored target has been down since before the fence, so that a rollback has
 // nothing to open there.
 func (r *databases) downBeforeFence(s replicaSet) bool {
-	if !s.restored || !r.run.inPlace() || !s.target.Down() {
-		return false
-	}
-	last := findLag(r.cluster.Lag(), s.Name).Member(string(s.target.Site))
+	return s.restored && r.run.inPlace() && s.target.Down() && r.downBefore(s.target, r.run.Blocked)
+}
+
+// downBefore reports whether the measurements show that a member has been down since before a time.
+func (r *databases) downBefore(m *member, t time.Time) bool {
+	last := findLag(r.cluster.Lag(), m.Database.Name).Member(string(m.Site))
 	down := last.Reason == lag.Reason(database.Unreachable) || last.Reason == lag.Reason(database.Restarting)
-	return down && last.Since.Before(r.run.Blocked)
+	return down && last.Since.Before(t)
 }
 
 // claimRestored makes the register of a pair name the target while the restore stops it. From then on, no voter can

@@ -131,11 +131,15 @@ func (h *hooks) undoStop(ctx context.Context) Condition {
 	if len(h.plan.Fence.Undo) == 0 {
 		return Condition{Met: true}
 	}
-	lostBefore := !h.run.Planned() && h.run.Blocked.IsZero() // the program may not reach the source
-	if err := h.runHook(ctx, h.plan.Fence.Undo, h.fenceTimeout(lostBefore)); err != nil && !lostBefore {
+	mayBeLost := !h.run.Planned() && h.run.Blocked.IsZero() // the program may not reach the source
+	switch err := h.runHook(ctx, h.plan.Fence.Undo, h.fenceTimeout(mayBeLost)); {
+	case err == nil:
+		return Condition{Met: true}
+	case mayBeLost: // an earlier owner may have run the hook, and sent no record of that
+		return Condition{Met: true, Text: "applications at the source may still be stopped: " + err.Error()}
+	default:
 		return unchecked(err)
 	}
-	return Condition{Met: true}
 }
 
 func (h *hooks) fenceTimeout(sourceLost bool) time.Duration {

@@ -524,6 +524,18 @@ func TestRollbackBesideAPromotedTarget(t *testing.T) {
 	}
 }
 
+// TestRollbackWaitsForASourceThatMayBeFenced lets the first owner of a failover fence its source without a record.
+// The next owner obeys an abort while it can't reach that source.
+func TestRollbackWaitsForASourceThatMayBeFenced(t *testing.T) {
+	for _, engine := range database.Engines() {
+		s := randomSchedule(645598582)
+		s.engine, s.approvals = engine, 2
+		if w := simulate(t, s, nil, thereAndBack); len(w.violations) > 0 {
+			t.Error(w.report())
+		}
+	}
+}
+
 // TestProtectionsAreNeeded proves that the random schedules find the removal of each protection.
 func TestProtectionsAreNeeded(t *testing.T) {
 	if testing.Short() {
