@@ -368,11 +368,19 @@ func (w *world) attend(ctx context.Context, r *Runner, run Run) {
 			})
 		case a.Code == policy.AlarmRunPaused && run.Step == StepPrepare && strings.Contains(run.Problem, "has deleted log"):
 			c.Action = "abort" // the voters then rebuild the target
+		case a.Code == policy.AlarmRunPaused && run.Step == StepPrepare && w.filesAreOff():
+			c.Action = "abort" // a planned run would lose their last changes
 		case a.Code != policy.AlarmRunPaused && a.Code != policy.AlarmRunAbandoned:
 			continue
 		}
 		_ = r.Command(ctx, c) // the run may have changed
 	}
+}
+
+// filesAreOff reports whether the operator has switched off the source of the files.
+func (w *world) filesAreOff() (off bool) {
+	w.locked(func() { off = !w.sites[w.files.source].off.IsZero() })
+	return off
 }
 
 func (w *world) switchOff(id policy.SiteID) {
