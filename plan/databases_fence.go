@@ -170,7 +170,8 @@ func (r *databases) reopen(ctx context.Context) Condition {
 		if r.run.overtaken(s.Database, all.primaries[s.Name]) && !awaitsFence {
 			continue
 		}
-		if s.target.Open() && !s.restored || all.promoting(s.Name, r.run.To) {
+		opened := s.target.Open() && !s.restored
+		if opened || all.promoting(s.Name, r.run.To) || r.promotedWithoutRecord(s, all) {
 			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
 		}
 		closed.Statements = append(closed.Statements, Statement{Instance: s.target.instance()})
@@ -195,6 +196,16 @@ func (r *databases) reopen(ctx context.Context) Condition {
 		text += fmt.Sprintf(" again, after %s", time.Since(r.run.Blocked).Round(100*time.Millisecond))
 	}
 	return Condition{Met: true, Text: text}
+}
+
+// promotedWithoutRecord reports whether an earlier owner of a failover may have promoted the target without opening it.
+// Its record can arrive at any later time. The nodes would then fence the source again, and no primary would be left.
+func (r *databases) promotedWithoutRecord(s replicaSet, all records) bool {
+	if !r.run.targetMayBeOpen() || s.restored || s.paired() { // in a pair, the register decides
+		return false
+	}
+	wasPrimary := all.primaries[s.Name].Site == r.run.To || s.target.replaced(all)
+	return s.target.Is(database.Primary) && !wasPrimary
 }
 
 // reopenSource opens and returns the primary outside the target, or returns nil if it needs no
