@@ -95,13 +95,18 @@ func (c mariaControl) errant(ctx context.Context, history Position) (string, err
 }
 
 // mariaSharedLog returns a position that covers all that a former primary has passed on. The successor in a pair was
-// its replica. If no replica has connected since its start, that is the start of its last file: each start begins one.
-// FLUSH STATUS may reset the counter. SHOW MASTER STATUS would wait for the commits that wait for a replica.
+// its replica. If that replica has got nothing since its start, it is the start of its last file: each start begins one.
+// That is so if no replica has connected, or if commits have waited, none was confirmed, and it has never run alone.
+// FLUSH STATUS may reset the counters. SHOW MASTER STATUS would wait for the commits that wait for a replica.
 const mariaSharedLog = `
 SELECT @@server_id AS server, coalesce(
-    IF(` + mariaWaitsForever + ` AND connections = '0' AND counted = uptime, BINLOG_GTID_POS(last_file, 4), NULL),
+    IF(` + mariaWaitsForever + ` AND (connections = '0' OR waited > 0 AND confirmed = '0' AND ran_alone = '0') AND counted = uptime,
+      BINLOG_GTID_POS(last_file, 4), NULL),
     @@gtid_binlog_pos) AS shared
 FROM (SELECT max(IF(variable_name = 'Slave_connections', variable_value, NULL)) AS connections,
+    max(IF(variable_name = 'Rpl_semi_sync_master_get_ack', variable_value, NULL)) AS confirmed,
+    sum(IF(variable_name REGEXP '^Rpl_semi_sync_master_(yes_tx|no_tx|wait_sessions)$', variable_value, 0)) AS waited,
+    max(IF(variable_name = 'Rpl_semi_sync_master_no_times', variable_value, NULL)) AS ran_alone,
     max(IF(variable_name = 'Uptime_since_flush_status', variable_value, NULL)) AS counted,
     max(IF(variable_name = 'Uptime', variable_value, NULL)) AS uptime,
     max(IF(variable_name = 'Binlog_snapshot_file', variable_value, NULL)) AS last_file

@@ -263,6 +263,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"a voter that is cut off has fenced the source":          240171422,
 		"the operator switches off all records of the run":       917278656,
 		"an abort misses the promotion of a failover":            723976939,
+		"remote connects to a reverted former primary":           507381532,
 		"a switchover misses an automatic failover":              315000306,
 		"a replica with a write of its own returns":              317000976,
 		"the voters promote when it is too late for a rollback":  317001504,

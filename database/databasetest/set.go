@@ -90,7 +90,7 @@ type Server struct {
 	branch     uint32            // changes with each promotion, like a timeline
 	own        int               // number of the transactions that it has written itself
 	resumed    database.Position // at its last start; nil if it had none
-	startLog   Log               // at its last start; nil once a replica has connected. The log has only one file
+	startLog   Log               // at its last start; nil once a replica has confirmed. The log has only one file
 	errants    int               // number of those at the end of its log that it has written as a replica of MariaDB
 	repointed  int               // number of changes of its source
 	relay      Log               // nil unless it Rejects its source
@@ -191,7 +191,7 @@ func (s *Set) Acknowledge(site policy.SiteID) (number int, acknowledged bool) {
 	}
 	if s.Waits(site) {
 		if s.receive(s.Failover.Other(site)); m.Third {
-			m.confirmed = len(m.Log)
+			m.confirmed, m.startLog = len(m.Log), nil
 		}
 		if m.confirmed < m.waiting {
 			return 0, false
@@ -228,9 +228,6 @@ func (s *Set) Replicate() {
 func (s *Set) receive(site policy.SiteID) {
 	m := s.Servers[site]
 	source := s.Servers[m.Source]
-	if source != nil && m.Up() && s.Linked(site, m.Source) { // that counts even if the source rejects it
-		source.startLog = nil
-	}
 	switch {
 	case source == nil, !past(m.StallsUntil):
 	case m.Source == m.Rejects:
@@ -246,7 +243,7 @@ func (s *Set) receive(site policy.SiteID) {
 			m.Fenced = source.Fenced
 		}
 		if s.partner(m.Source) == site {
-			source.confirmed = len(m.Log)
+			source.confirmed, source.startLog = len(m.Log), nil
 		}
 	}
 }

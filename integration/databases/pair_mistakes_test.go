@@ -249,6 +249,8 @@ func (p *pair) testRevertToTheSameEnd() {
 	revert := p.snapshot("city-a")
 	p.servers.sql("city-a", "INSERT INTO shop.acknowledged VALUES ('confirmed')")
 	end := p.servers.sql("city-a", position)
+	source := func() string { return strings.Split(p.servers.sql("remote", "SHOW SLAVE STATUS"), "\t")[1] }
+	former := source()
 	start := p.replacePrimary()
 	revert()
 	startNodes := p.killNodes("") // they forget its position
@@ -263,6 +265,13 @@ func (p *pair) testRevertToTheSameEnd() {
 		_ = c.insert(ctx, "waiting") // no replica confirms it
 	})
 	testkit.Until(p.t, "city-a is at its former position", func() bool { return p.servers.sql("city-a", position) == end })
+
+	// The replica outside the pair connects once more. It confirms nothing.
+	const repoint = "STOP SLAVE; CHANGE MASTER TO MASTER_HOST = '%s'; START SLAVE"
+	successor := source()
+	p.servers.sql("remote", fmt.Sprintf(repoint, former))
+	testkit.Until(p.t, "a connection of remote", func() bool { return p.servers.sql("city-a", "SHOW GLOBAL STATUS LIKE 'Slave_connections'") != "Slave_connections\t0" })
+	p.servers.sql("remote", fmt.Sprintf(repoint, successor))
 	startNodes()
 	p.awaitSync()
 	p.checkSameRows("city-b")
