@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -22,18 +23,22 @@ func TestRevertWithoutSource(t *testing.T) {
 		Entries: func(context.Context) ([]policy.Entry, error) { return nil, nil },
 	}
 	plan := Plan{Databases: []Database{{Name: "orders", Members: []Member{{Site: "city-a"}, {Site: "remote"}}}}}
+	before, started, after := time.Unix(1, 0), time.Unix(2, 0), time.Unix(3, 0)
 	for _, tt := range []struct {
-		name    string
-		kind    Kind
-		blocked time.Time
-		ends    bool
+		name          string
+		kind          Kind
+		blocked, lost time.Time
+		ends          bool
 	}{
-		{"lost before the failover", Failover, time.Time{}, true},
-		{"lost after the fence of the failover", Failover, time.Unix(1, 0), false},
-		{"lost during a switchover", Switchover, time.Time{}, false},
+		{"lost before the failover", Failover, time.Time{}, before, true},
+		{"lost after a fence that may have no record", Failover, time.Time{}, after, false},
+		{"lost after the fence of the failover", Failover, started, after, false},
+		{"lost during a switchover", Switchover, time.Time{}, after, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			run := &Run{Request: Request{Kind: tt.kind}, To: "remote", Term: 2, Blocked: tt.blocked}
+			source := lag.Member{Site: "city-a", Reason: lag.Reason(database.Unreachable), Since: tt.lost}
+			cluster.Lag = func() []lag.Status { return []lag.Status{{Database: "orders", Members: []lag.Member{source}}} }
+			run := &Run{Request: Request{Kind: tt.kind}, To: "remote", Term: 2, Started: started, Blocked: tt.blocked}
 			x := New(Config{}, cluster, nil).dryExecution(plan, run)
 			defer x.close()
 			if c := x.step(StepFence).revert(t.Context()); c.Met != tt.ends {
