@@ -270,7 +270,9 @@ func (p *pair) testRevertToTheSameEnd() {
 	const repoint = "STOP SLAVE; CHANGE MASTER TO MASTER_HOST = '%s'; START SLAVE"
 	successor := source()
 	p.servers.sql("remote", fmt.Sprintf(repoint, former))
-	testkit.Until(p.t, "a connection of remote", func() bool { return p.servers.sql("city-a", "SHOW GLOBAL STATUS LIKE 'Slave_connections'") != "Slave_connections\t0" })
+	testkit.Until(p.t, "a connection of remote", func() bool {
+		return p.servers.sql("city-a", "SHOW GLOBAL STATUS LIKE 'Slave_connections'") != "Slave_connections\t0"
+	})
 	p.servers.sql("remote", fmt.Sprintf(repoint, successor))
 	startNodes()
 	p.awaitSync()
