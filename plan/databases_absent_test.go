@@ -78,6 +78,26 @@ func TestMemberDiesLate(t *testing.T) {
 	}
 }
 
+// TestQuestionKeepsTheFence lets the source lose its fence while the step promote asks for city-b.
+func TestQuestionKeepsTheFence(t *testing.T) {
+	stop := fault{call: "store primary", number: 1, effect: "restart", site: "city-b", length: 50 * time.Second}
+	simulate(t, schedule{engine: database.MariaDB, faults: []fault{stop}}, nil, func(ctx context.Context, w *world) {
+		run, err := w.start(ctx, w.console(), toRemote)
+		asks := func(r Run) bool { return r.Step == StepPromote && r.Question != nil }
+		if run = w.await(ctx, run.ID, asks); err != nil || !asks(run) {
+			t.Errorf("found the step %s and the error %v, expected a question in the step promote", run.Step, err)
+		}
+		w.stopServer("city-a", time.Second)
+		w.locked(func() { w.sites["city-a"].Fenced = false })
+		time.Sleep(time.Second + refenceTime + maxPause)
+		w.locked(func() {
+			if source := w.sites["city-a"]; !source.Up() || source.Writable() {
+				t.Errorf("found city-a up: %t, and fenced: %t, expected both", source.Up(), source.Fenced)
+			}
+		})
+	})
+}
+
 // TestEarlierPrimaryReturns fails back to city-b while city-a, which a failover has replaced, is still down.
 // The transaction that only city-a has is no loss of the failback.
 func TestEarlierPrimaryReturns(t *testing.T) {

@@ -132,8 +132,12 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 		}
 	}
 	// promoteTarget checks the fence again, and may have found that a member is gone.
-	if c := r.askForAbsent(all); c != nil && slices.ContainsFunc(r.sets, func(s replicaSet) bool { return !s.target.Open() }) {
-		return *c
+	rechecksFence := len(missing) > 0 && slices.ContainsFunc(r.sets, replicaSet.needsFence)
+	if rechecksFence && r.askForAbsent(all) != nil {
+		// A question suspends all changes, so it must not hide a member that has to be fenced again.
+		if c := r.checkFenced(ctx); c.Question != nil {
+			return c
+		}
 	}
 	c := unmet(missing, "", change)
 	c.progressed = replays
@@ -169,6 +173,10 @@ func (r *databases) promote(ctx context.Context) error {
 	return failed
 }
 
+// needsFence reports whether promoteTarget changes the target, so that the fence must hold. In a pair, that is also true
+// of an open target: the voters may have promoted it, and its commits may still wait for the other member.
+func (s replicaSet) needsFence() bool { return !s.target.Open() || s.paired() }
+
 // promoteTarget opens the member at the target. All nodes first store that it replaces the others,
 // so that they can fence a former primary which returns.
 func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
@@ -181,7 +189,7 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 			return err
 		}
 	}
-	if err := r.storePrimary(ctx, s); err != nil || m.State.Open && !s.paired() {
+	if err := r.storePrimary(ctx, s); err != nil || !s.needsFence() {
 		return err
 	}
 	repoints := s.Engine.RepointsFirst && m.Is(database.Replica)

@@ -264,6 +264,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the operator switches off all records of the run":       917278656,
 		"an abort misses the promotion of a failover":            723976939,
 		"remote connects to a reverted former primary":           507381532,
+		"the voters open the target, and then its partner dies":  153104928,
 		"a switchover misses an automatic failover":              315000306,
 		"a replica with a write of its own returns":              317000976,
 		"the voters promote when it is too late for a rollback":  317001504,
