@@ -54,6 +54,7 @@ var (
 )
 
 func (p *process) connect(ctx context.Context, db *Database, m Member) (replicaset.Session, error) {
+	time.Sleep(p.w.latency)
 	session, err := p.client.Connect(ctx, db, m)
 	if err == nil && p.w.without != "" {
 		session = ruleless{session, p.w, m.Site}

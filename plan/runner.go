@@ -330,14 +330,17 @@ func (r *Runner) execute(ctx context.Context, m *Machine, x *execution, task Tas
 	}
 }
 
-// interrupt ends the current task when an operator gives a command that the run permits, or when an automatic
+// interrupt ends the current task when a command of an operator changes the course of the run, or when an automatic
 // failover has overtaken the run. The task may wait for the server that has failed.
 func (r *Runner) interrupt(ctx context.Context, stop func(), run Run, plan Plan) {
 	for supervise.Sleep(ctx, readInterval) {
 		all, err := readRecords(ctx, r.cluster)
 		c, given := all.newCommand(run)
+		permitted := given && run.Permits(c.Command) == nil
+		// An interruption breaks the sessions that are in use, and a confirmed run needs them for its next check.
+		changesCourse := permitted && c.Action != "confirm"
 		overtaken := run.State == Running && run.Promoting.IsZero() && all.failedOver(&run, plan) != ""
-		if err == nil && (given && run.Permits(c.Command) == nil || overtaken) {
+		if err == nil && (changesCourse || overtaken) {
 			stop()
 			return
 		}

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -9,14 +10,36 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestConfirmDuringCheck confirms a question while the run checks it again, which takes seconds if a site is lost. The
-// result of the interrupted check must not replace the question.
+// TestConfirmDuringCheck confirms a failover at each moment of the checks that repeat its question. The servers are busy,
+// so a check that had to open its session at the target again would find it unreachable.
 func TestConfirmDuringCheck(t *testing.T) {
+	for pause := time.Duration(0); pause < 3*time.Second; pause += 150 * ms {
+		var run Run
+		var err error
+		busy := func(w *world) { w.latency = 300 * ms }
+		simulate(t, schedule{engine: database.MariaDB}, busy, func(ctx context.Context, w *world) {
+			w.locked(func() { w.switchOff("city-a"); w.switchOff("city-b") })
+			time.Sleep(voteExpiry + tick)
+			run, err = w.start(ctx, w.console(), failoverToRemote)
+			run = w.await(ctx, run.ID, func(r Run) bool { return r.Question != nil })
+			time.Sleep(pause)
+			err = errors.Join(err, w.console().Command(ctx, Command{Run: run.ID, Action: "confirm", Question: run.Question}))
+			run = w.await(ctx, run.ID, func(r Run) bool { return ended(r) || !r.Moved.IsZero() })
+		})
+		if err != nil || run.Moved.IsZero() {
+			t.Errorf("after %s: found the error %v, and the run %s in the step %s: %s", pause, err, run.State, run.Step, run.Problem)
+		}
+	}
+}
+
+// TestDeclineDuringCheck declines a question while the run checks it again, which takes seconds if a site is lost. The
+// result of the interrupted check must not replace the question.
+func TestDeclineDuringCheck(t *testing.T) {
 	q := statement("orders")
-	confirm := entry(t, policy.KindRunCommand, Command{Run: "p-1", Action: "confirm", Question: q})
-	confirm.Stamp.Wall = 1
+	decline := entry(t, policy.KindRunCommand, Command{Run: "p-1", Action: "abort", Question: q})
+	decline.Stamp.Wall = 1
 	r := New(Config{}, Cluster{
-		Entries: func(context.Context) ([]policy.Entry, error) { return []policy.Entry{confirm}, nil },
+		Entries: func(context.Context) ([]policy.Entry, error) { return []policy.Entry{decline}, nil },
 		State: func(ctx context.Context) (policy.Status, error) {
 			<-ctx.Done()
 			return policy.Status{}, ctx.Err()

@@ -212,6 +212,9 @@ func (w *world) delay(call string) time.Duration {
 			return f.length
 		}
 	}
+	if call == "" {
+		return w.latency
+	}
 	return 0
 }
 

@@ -46,6 +46,7 @@ type world struct {
 	kinds   []func(*execution) resource
 	observe func(bounded.Program) // is called with mu for each program; may be nil
 	missing string                // a program that is not installed
+	latency time.Duration         // of each login to a server, and of each query
 	follows bool                  // the shop follows the primary of its database
 	began   time.Time
 	running sync.WaitGroup // all goroutines
