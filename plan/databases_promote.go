@@ -135,7 +135,8 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	rechecksFence := len(missing) > 0 && slices.ContainsFunc(r.sets, replicaSet.needsFence)
 	if rechecksFence && r.askForAbsent(all) != nil {
 		// A question suspends all changes, so it must not hide a member that has to be fenced again.
-		if c := r.checkFenced(ctx); c.Question != nil {
+		// After a failed inspection, there are no sessions for a change.
+		if c := r.checkFenced(ctx); !c.Met && c.Change == "" {
 			return c
 		}
 	}
