@@ -132,7 +132,7 @@ func (s Status) closed() bool {
 			return false
 		}
 		closedPrimary = closedPrimary || m.Role == database.Primary && m.Known()
-		onlyReplicas = onlyReplicas && m.Reason == NoPrimary
+		onlyReplicas = onlyReplicas && (m.Reason == NoPrimary || m.Reason == Idle)
 	}
 	return closedPrimary || onlyReplicas
 }

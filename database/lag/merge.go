@@ -141,7 +141,7 @@ func better(a, b Member) bool {
 		switch {
 		case m.Known():
 			return 3
-		case m.Reason == Idle: // that node reaches the primary
+		case m.Reason == Idle: // that node knows another primary
 			return 2
 		case m.Reason != NotMeasured:
 			return 1

@@ -28,7 +28,7 @@ const (
 	Diverged         Reason = "has transactions that the primary lacks"
 	FarBehind        Reason = "lacks all changes"
 	NotMeasured      Reason = "not measured"
-	// Idle is no fault: a member that never replicates accepts no writes, and another member is the primary.
+	// Idle is no fault: a member that never replicates accepts no writes, and another member is the primary, or was the last one.
 	Idle Reason = "idle until a restore"
 )
 

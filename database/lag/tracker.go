@@ -95,7 +95,7 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.stalled, m.steady = stalled, start
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
-	if p, err := t.primary(); err == nil && p != t.source && (t.source == nil || !p.state.ReadOnly) {
+	if p, err := t.primary(); err == nil && p != t.source && !p.awaitsRestore() && (t.source == nil || !p.state.ReadOnly) {
 		t.source = p
 		t.allowFor(p)
 	}
@@ -105,9 +105,13 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	if state.Role == database.Primary && !state.ReadOnly {
 		m.writers.add(state.Connected, end)
 	}
-	if state.Role == database.Primary {
+	leftBehind := m.awaitsRestore() && m != t.source || t.idle(m)
+	switch {
+	case state.Role == database.Primary && leftBehind:
+		// It has stayed at its last position, which says nothing about the replicas of another primary.
+	case state.Role == database.Primary:
 		t.addPrimary(m)
-	} else {
+	default:
 		m.diskFull = time.Time{}
 		t.addReplica(m, last)
 	}
@@ -258,11 +262,20 @@ func (t *tracker) primary() (*member, error) {
 
 // idle reports whether a member has the reason Idle.
 func (t *tracker) idle(m *member) bool {
-	waits := func(m *member) bool { return m.restoreOnly && (m.err != nil || m.state.ReadOnly) }
-	return waits(m) && slices.ContainsFunc(t.members, func(o *member) bool {
-		return o.err == nil && o.state.Role == database.Primary && !waits(o)
+	if !m.awaitsRestore() {
+		return false
+	}
+	// The loss of the primary does not turn a fenced member into its successor.
+	if m.state.ReadOnly && t.source != nil && t.source != m {
+		return true
+	}
+	return slices.ContainsFunc(t.members, func(o *member) bool {
+		return o.err == nil && o.state.Role == database.Primary && !o.awaitsRestore()
 	})
 }
+
+// awaitsRestore reports whether a member that never replicates is fenced, or does not answer.
+func (m *member) awaitsRestore() bool { return m.restoreOnly && (m.err != nil || m.state.ReadOnly) }
 
 // rounded returns a lag with the precision of its measurement.
 func rounded(d time.Duration) *time.Duration { return new(max(0, d).Round(10 * time.Millisecond)) }
@@ -368,7 +381,7 @@ func reasonOf(err error) Reason {
 // missingPrimary returns the reason why no primary is known, and its start.
 func (t *tracker) missingPrimary(m *member) (Reason, time.Time) {
 	for _, p := range t.members {
-		if !p.failed.IsZero() && p.state.Role == database.Primary {
+		if !p.failed.IsZero() && p.state.Role == database.Primary && !t.idle(p) {
 			return "primary " + reasonOf(p.err), p.failed
 		}
 	}

@@ -63,7 +63,7 @@ func (s Status) primaryWrites(m Member) policy.Writes {
 func (s Status) withoutPrimary() policy.Writes {
 	missing := s.members(func(m Member) bool { return m.Role == database.Primary })
 	if len(missing) == 0 {
-		missing = s.members(func(m Member) bool { return m.Role != database.Replica })
+		missing = s.members(func(m Member) bool { return m.Role != database.Replica && m.Reason != Idle })
 	}
 	replicas := s.members(func(m Member) bool { return m.Role == database.Replica && m.Error == "" && m.Reason != NotMeasured })
 	orphaned := len(replicas) > 0 && !slices.ContainsFunc(replicas, func(m Member) bool { return m.Stopped == "" })
