@@ -296,10 +296,15 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 	for end := time.Now().Add(10 * time.Minute); !past(end) && !w.failed(); {
 		time.Sleep(time.Second)
 		r := w.console()
+		var repeat bool
 		if runs, _ := r.RunsAndRequests(ctx); slices.ContainsFunc(runs, func(x Run) bool { return x.ID == run.ID }) {
 			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
-		} else if w.switchedOffWith(run) { // no node can continue it, so the operator starts it again
+			repeat = asksToAcceptLoss(run)
+		} else {
+			repeat = w.switchedOffWith(run) // no node can continue it
+		}
+		if repeat {
 			if again, err := w.start(ctx, r, run.Request); err == nil {
 				run = again
 			}
@@ -310,6 +315,14 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 	}
 	w.locked(func() { w.violate("%s does not end: %s at %s: %s", run.Kind, run.State, run.Step, run.Problem) })
 	return run
+}
+
+// asksToAcceptLoss reports whether a paused run advises its own command with --break-glass data-loss.
+// A run that has that flag and still asks for it must fail the night.
+func asksToAcceptLoss(run Run) bool {
+	accepting := run.Request
+	accepting.DataLoss = true
+	return run.State == Paused && !run.DataLoss && strings.Contains(run.Problem, accepting.command())
 }
 
 // switchedOffWith reports whether the operator has switched off all nodes that have the record of a run.
