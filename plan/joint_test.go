@@ -289,6 +289,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the new primary returns as an earlier one":              381009709,
 		"the source of a rebuild is reverted":                    203003453,
 		"the voters promote before a failover is confirmed":      969259835,
+		"a snapshot returns just before its rebuild resumes":     330570173,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range tier.Size(1, 20) {

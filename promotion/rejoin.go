@@ -46,7 +46,8 @@ type rejoinTarget struct {
 	diverged bool // it needs a rebuild even if it follows the primary
 	givenUp  bool // see view.givenUp
 	// unsearched reports that a planned run has replaced it, and has ended without a search for writes that passed its fence.
-	unsearched bool
+	unsearched  bool
+	checkedBoot string // PairState.Boot at its last check; "" if there is none
 }
 
 // rejoin has the past attempts of this node for one member.
@@ -56,6 +57,8 @@ type rejoin struct {
 	source check          // the last check of the primary before this attempt
 	token  register.Token // of the lease of the rebuild
 	since  time.Time      // when that token was first seen; zero if it is that of this node
+
+	awaitedBoot string // the last PairState.Boot for which a rebuild was postponed
 }
 
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
@@ -137,6 +140,9 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 		err = p.rejoins[member].repoint(ctx, t, primary, replica)
 	}
 	if errors.Is(err, database.ErrRebuild) {
+		if unreachable == nil && p.rejoins[member].awaitsCheck(ctx, replica) {
+			return "", errors.New("it has restarted since its last check")
+		}
 		// A run of a plan keeps this lock while it rebuilds members itself.
 		ctx, cancel := context.WithTimeout(ctx, quick)
 		defer cancel()
@@ -145,6 +151,27 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 		}
 	}
 	return primary.Address(), err
+}
+
+// awaitsCheck reports whether the rebuild of a member is postponed, so that the voters can compare its log with its past.
+// It may have returned from a snapshot. The rebuild program would stop it, and reuse that data.
+func (r *rejoin) awaitsCheck(ctx context.Context, member replicaset.Session) bool {
+	if r.diverged || r.checkedBoot == "" { // it gets a full copy anyway, or has no known past
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, quick)
+	defer cancel()
+	state, err := member.Pair(ctx)
+	switch {
+	case err != nil: // its checks fail too
+		return false
+	case state.Boot == r.checkedBoot:
+		return false
+	case state.Boot == r.awaitedBoot: // a server that fails each check must be rebuilt all the same
+		return false
+	}
+	r.awaitedBoot = state.Boot
+	return true
 }
 
 // repoint makes a member follow the primary, unless it has acknowledged commits of its own.
