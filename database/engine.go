@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -76,10 +77,7 @@ type protocol struct {
 // NoLoss returns the statement that a move has lost no commit, with its condition. crashUnsafe is that of the Engine.
 // No log shows the rows that such tables have lost, and a member that lacks them can be promoted later.
 func NoLoss(crashUnsafe string) string {
-	if crashUnsafe == "" {
-		return "Data loss: none"
-	}
-	return "Data loss: none, unless " + crashUnsafe + " have lost rows in a crash"
+	return "Data loss: none" + policy.UnlessCrashed(crashUnsafe)
 }
 
 // Engines returns all supported engines.

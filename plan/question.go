@@ -162,7 +162,7 @@ func lostChanges(l policy.Loss) string {
 			bound = "at most " + l.AtMost.String()
 		}
 		if l.Synchronous {
-			goal += ". If the replica stayed synchronous, no confirmed commit is lost"
+			goal += ". If the replica stayed synchronous, no confirmed commit is lost" + policy.UnlessCrashed(l.CrashUnsafe)
 		}
 		return fmt.Sprintf("%s. If the source accepted no writes after %s, that is %s%s", all, timeOfDay(l.Failed), bound, goal)
 	case policy.LossIsPrimary:

@@ -5,6 +5,15 @@ import (
 	"time"
 )
 
+// UnlessCrashed returns the condition of a statement that no commit is lost, such as ", unless MyISAM tables have lost
+// rows in a crash". It is "" without such tables.
+func UnlessCrashed(crashUnsafe string) string {
+	if crashUnsafe == "" {
+		return ""
+	}
+	return ", unless " + crashUnsafe + " have lost rows in a crash"
+}
+
 // Loss is the data of a database or dataset that a failover would lose now.
 type Loss struct {
 	Object    string        `json:"object"` // name of the database or dataset
@@ -21,6 +30,8 @@ type Loss struct {
 	Sites  []SiteID      `json:"sites,omitempty"`   // sites with the lost changes, if Condition names them
 	// Synchronous reports whether the commits of the source waited for the target when it last responded.
 	Synchronous bool `json:"synchronous,omitempty"`
+	// CrashUnsafe names the tables that can lose rows although the target is Synchronous; "" if there are none.
+	CrashUnsafe string `json:"crash_unsafe,omitempty"`
 	// Rest is the loss that remains if the target catches up from the member at Donor; nil if there is no such member.
 	Rest  *Loss  `json:"rest,omitempty"`
 	Donor SiteID `json:"donor,omitempty"`

@@ -24,6 +24,8 @@ type DatabaseFailover struct {
 	From   SiteID    `json:"from"`
 	Failed time.Time `json:"failed"`
 	Opened time.Time `json:"opened"`
+	// CrashUnsafe names the tables that can have lost rows all the same; "" if the engine has none.
+	CrashUnsafe string `json:"crash_unsafe,omitempty"`
 }
 
 // Writes is the answer to whether a database accepts writes.

@@ -120,7 +120,8 @@ func (o Overview) Complement(d *policy.DatabaseStatus) {
 		return
 	}
 	if o.Promoted {
-		d.Failover = policy.DatabaseFailover{From: o.Reports[0].From, Failed: o.Reports[0].Failed, Opened: o.Reports[0].Opened}
+		last := o.Reports[0]
+		d.Failover = policy.DatabaseFailover{From: last.From, Failed: last.Failed, Opened: last.Opened, CrashUnsafe: last.CrashUnsafe}
 	}
 	primary := []policy.SiteID{o.Primary}
 	switch unknown := d.Writes.State == policy.WritesUnknown; {

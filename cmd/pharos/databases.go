@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -94,7 +95,7 @@ func (p *page) databases(list []lag.Status, now time.Time, indent string) {
 			if m.Reason == lag.Idle {
 				t.add(c(name), c(rpo), c(m.Site), c("idle"), c(""), c(""), c(""), c(""))
 			} else {
-				t.add(c(name), c(rpo), c(m.Site), c(string(m.Role)), c(mode), received, lagCell(m, m.Applied), cs(yellow, memberProblem(m, now)))
+				t.add(c(name), c(rpo), c(m.Site), c(string(m.Role)), c(mode), received, lagCell(m, m.Applied), cs(yellow, memberProblem(m, d.CrashUnsafe, now)))
 			}
 			name, rpo = "", ""
 		}
@@ -130,7 +131,7 @@ func lagCell(m lag.Member, d *time.Duration) cell {
 }
 
 // memberProblem returns the reason for an unknown lag with the last known value and the possible loss, or another fault.
-func memberProblem(m lag.Member, now time.Time) string {
+func memberProblem(m lag.Member, crashUnsafe string, now time.Time) string {
 	var parts []string
 	if !m.Known() {
 		text := string(m.Reason)
@@ -144,7 +145,7 @@ func memberProblem(m lag.Member, now time.Time) string {
 		if !m.CompleteTo.IsZero() {
 			loss := "data loss at most "
 			if !m.Synchronous.IsZero() {
-				loss = "no data loss if it stayed synchronous after " + clockTime(now, m.Synchronous) + ", otherwise at most "
+				loss = "no data loss if it stayed synchronous after " + clockTime(now, m.Synchronous) + policy.UnlessCrashed(crashUnsafe) + ", otherwise at most "
 			}
 			parts = append(parts, loss+words.Duration(now.Sub(m.CompleteTo)))
 		}

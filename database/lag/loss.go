@@ -58,6 +58,7 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 	default:
 		loss = policy.LossBetween(s.Database, complete, failed, s.RPO)
 		loss.Synchronous = !s.Member(to).Synchronous.IsZero()
+		loss.CrashUnsafe = s.CrashUnsafe
 	}
 	return loss
 }

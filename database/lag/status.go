@@ -42,11 +42,16 @@ type Status struct {
 	SyncBlocksWrites bool `json:"-"`
 	// OpenAdvice is that of the engine too.
 	OpenAdvice string `json:"-"`
+	// CrashUnsafe is that of the engine too.
+	CrashUnsafe string `json:"crash_unsafe,omitempty" doc:"the kind of tables that can lose rows in a crash; absent if the engine has none"`
 }
 
 // newStatus returns the state of a database without its members.
 func newStatus(d database.Config) Status {
-	return Status{Database: d.Name, Engine: d.Engine.Name, RPO: d.RPO, SyncBlocksWrites: d.Engine.SyncBlocksWrites, OpenAdvice: d.Engine.OpenAdvice}
+	return Status{
+		Database: d.Name, Engine: d.Engine.Name, RPO: d.RPO,
+		SyncBlocksWrites: d.Engine.SyncBlocksWrites, OpenAdvice: d.Engine.OpenAdvice, CrashUnsafe: d.Engine.CrashUnsafe,
+	}
 }
 
 // Member is a server of a database. The lag of a replica has two values: Received is the data loss if a failover

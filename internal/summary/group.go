@@ -78,7 +78,8 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 		list = append(list, Effect{Text: text})
 	}
 	for _, d := range moved {
-		list = append(list, Effect{Name: d.Database, Text: fmt.Sprintf("primary at %s; no data was lost", words.And(d.Writes.Sites))})
+		text := fmt.Sprintf("primary at %s; no data was lost%s", words.And(d.Writes.Sites), policy.UnlessCrashed(d.Failover.CrashUnsafe))
+		list = append(list, Effect{Name: d.Database, Text: text})
 	}
 	for _, d := range v.datasets {
 		if after, awaited := d.Awaited[site]; awaited {

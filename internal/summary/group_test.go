@@ -27,6 +27,7 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	svc.Reason, svc.From, svc.Moved = policy.MoveFailover, []policy.SiteID{"city-a"}, failed.Add(2*time.Second)
 	svc.Endpoints[0].Targets[0].FailingSince = failed
 	d.Writes.Sites, d.Failover = []policy.SiteID{"city-b"}, policy.DatabaseFailover{From: "city-a", Failed: failed.Add(time.Second), Opened: failed.Add(4200 * time.Millisecond)}
+	d.Failover.CrashUnsafe = "MyISAM tables"
 	uploads := policy.DatasetStatus{Dataset: "uploads", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"city-a": failed.Add(-9 * time.Second)}}
 	critical := warning("fence", "city-a")
 	critical.Severity = policy.Critical
@@ -38,7 +39,7 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 		t.Fatal(diff)
 	}
 	want := []string{
-		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost",
+		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost, unless MyISAM tables have lost rows in a crash",
 		"uploads: now copied from city-b; files written at city-a after 11:58:51 follow when it returns, and rows can name them until then", "Link fails",
 	}
 	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {

@@ -241,13 +241,15 @@ func (s *screen) dataAtRisk(p Problem, covered []Problem) string {
 			behind = len(p.sites) > 0
 		}
 	}
+	var crashUnsafe string
 	for _, d := range s.databases {
 		from := slices.Contains(p.sites, d.Failover.From) || d.Database == p.database && slices.Contains(p.dependsOn, d.Failover.From)
 		if from && p.Since.Sub(d.Failover.Opened) <= sameFailure && d.Writes.State == policy.Writable {
 			kept = append(kept, d.Database)
+			crashUnsafe = cmp.Or(crashUnsafe, d.Failover.CrashUnsafe)
 		}
 	}
-	text := after("", shorten(kept), " failed over without a loss.")
+	text := after("", shorten(kept), " failed over without a loss"+policy.UnlessCrashed(crashUnsafe)+".")
 	text = addSentence(text, after("New commits of ", shorten(alone), " have no synchronous copy."))
 	for _, d := range s.datasets {
 		for _, site := range p.sites {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -196,12 +197,15 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		}
 		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o promotion.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
 			c.rpo, c.format = new(time.Duration(0)), lagOrNone
+			if d.CrashUnsafe != "" {
+				c.note = database.NoLoss(d.CrashUnsafe) + "."
+			}
 		}
 		if m.Stopped != "" {
 			c.text += " · stopped"
 		}
 		if c.rpo == nil {
-			c.note = s.lastKnown(m)
+			c.note = s.lastKnown(m, d.CrashUnsafe)
 		}
 		list = append(list, c)
 	}
@@ -209,7 +213,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 }
 
 // lastKnown returns the reason why the lag of a replica is unknown, its last lag, and the limit of its data loss.
-func (s *state) lastKnown(m lag.Member) string {
+func (s *state) lastKnown(m lag.Member, crashUnsafe string) string {
 	text := "The lag is unknown" + words.Prefix(": ", string(m.Reason)) + "."
 	if m.LastLag != nil {
 		text += " It was " + words.Lag(*m.LastLag) + "."
@@ -217,7 +221,7 @@ func (s *state) lastKnown(m lag.Member) string {
 	if !m.CompleteTo.IsZero() {
 		loss := "data loss"
 		if !m.Synchronous.IsZero() {
-			loss = "no data loss if it stayed synchronous, otherwise"
+			loss = "no data loss if it stayed synchronous" + policy.UnlessCrashed(crashUnsafe) + ", otherwise"
 		}
 		text += fmt.Sprintf(" Complete up to %s: %s at most %s.", s.clock(m.CompleteTo), loss, words.Duration(s.now().Sub(m.CompleteTo)))
 	}
