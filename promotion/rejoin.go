@@ -58,7 +58,7 @@ type rejoin struct {
 	token  register.Token // of the lease of the rebuild
 	since  time.Time      // when that token was first seen; zero if it is that of this node
 
-	awaitedBoot string // the last PairState.Boot for which a rebuild was postponed
+	uncheckedSince time.Time // since when its rebuild awaits a check; zero if it does not
 }
 
 // rejoin makes a member a replica of the primary: with SQL, or else with the rebuild program. It can take
@@ -91,8 +91,8 @@ func (p *pair) attemptRejoin(ctx context.Context, primary, member policy.SiteID)
 	if err := j.rebuild(ctx, lease, replicaset.Source{Site: primary, Former: p.db.Failover.Other(primary), Address: address}); err != nil {
 		return err
 	}
-	j.diverged = false
-	for range 5 { // the server can take some seconds to start and to connect
+	j.diverged, j.checkedBoot, j.uncheckedSince = false, "", time.Time{} // these describe its former data
+	for range 5 {                                                        // the server can take some seconds to start and to connect
 		_, err = p.follow(ctx, primary, member, false)
 		if err == nil || errors.Is(err, database.ErrRebuild) || !supervise.Sleep(ctx, replicaset.RejoinDelay) {
 			break
@@ -161,17 +161,14 @@ func (r *rejoin) awaitsCheck(ctx context.Context, member replicaset.Session) boo
 	}
 	ctx, cancel := context.WithTimeout(ctx, quick)
 	defer cancel()
-	state, err := member.Pair(ctx)
-	switch {
-	case err != nil: // its checks fail too
-		return false
-	case state.Boot == r.checkedBoot:
-		return false
-	case state.Boot == r.awaitedBoot: // a server that fails each check must be rebuilt all the same
+	if state, err := member.Pair(ctx); err == nil && state.Boot == r.checkedBoot {
+		r.uncheckedSince = time.Time{}
 		return false
 	}
-	r.awaitedBoot = state.Boot
-	return true
+	if r.uncheckedSince.IsZero() {
+		r.uncheckedSince = time.Now()
+	}
+	return time.Since(r.uncheckedSince) < firstCheckLimit // a server that fails each check must be rebuilt all the same
 }
 
 // repoint makes a member follow the primary, unless it has acknowledged commits of its own.
