@@ -300,7 +300,7 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 		if runs, _ := r.RunsAndRequests(ctx); slices.ContainsFunc(runs, func(x Run) bool { return x.ID == run.ID }) {
 			run, _ = records{runs: runs}.find(run.ID)
 			w.attend(ctx, r, run)
-			repeat = asksToAcceptLoss(run)
+			repeat = w.asksToAcceptLoss(run)
 		} else {
 			repeat = w.switchedOffWith(run) // no node can continue it
 		}
@@ -318,11 +318,16 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 }
 
 // asksToAcceptLoss reports whether a paused run advises its own command with --break-glass data-loss.
-// A run that has that flag and still asks for it must fail the night.
-func asksToAcceptLoss(run Run) bool {
+// That is right only if the voters have promoted city-b, and no lag behind it is known. Any other such pause fails the night.
+func (w *world) asksToAcceptLoss(run Run) bool {
 	accepting := run.Request
 	accepting.DataLoss = true
-	return run.State == Paused && !run.DataLoss && strings.Contains(run.Problem, accepting.command())
+	if run.State != Paused || run.DataLoss || !strings.Contains(run.Problem, accepting.command()) {
+		return false
+	}
+	var promoted bool
+	w.locked(func() { promoted = w.sites["city-b"].Source == "" })
+	return promoted && strings.Contains(run.Problem, "its lag behind city-b was never measured")
 }
 
 // switchedOffWith reports whether the operator has switched off all nodes that have the record of a run.
