@@ -145,9 +145,9 @@ func memberProblem(m lag.Member, crashUnsafe string, now time.Time) string {
 		if !m.CompleteTo.IsZero() {
 			loss := "data loss at most "
 			if !m.Synchronous.IsZero() {
-				loss = "no data loss if it stayed synchronous after " + clockTime(now, m.Synchronous) + policy.UnlessCrashed(crashUnsafe) + ", otherwise at most "
+				loss = "no data loss if it stayed synchronous after " + clockTime(now, m.Synchronous) + ", otherwise at most "
 			}
-			parts = append(parts, loss+words.Duration(now.Sub(m.CompleteTo)))
+			parts = append(parts, loss+words.Duration(now.Sub(m.CompleteTo))+policy.UnlessCrashed(crashUnsafe))
 		}
 	}
 	if m.Stopped != "" {

@@ -13,13 +13,14 @@ import (
 func TestLossOfSynchronousReplica(t *testing.T) {
 	died := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	now := died.Add(4 * time.Minute)
+	const condition = ", unless MyISAM tables have lost rows in a crash"
 	for synchronous, want := range map[time.Time]string{
 		{}:   "; data loss at most 4m",
-		died: "; no data loss if it stayed synchronous after " + clockTime(now, died) + ", unless MyISAM tables have lost rows in a crash, otherwise at most 4m",
+		died: "; no data loss if it stayed synchronous after " + clockTime(now, died) + ", otherwise at most 4m",
 	} {
 		m := lag.Member{Reason: "primary unreachable", CompleteTo: died, Synchronous: synchronous}
-		if got := memberProblem(m, database.MariaDB.CrashUnsafe, now); !strings.HasSuffix(got, want) {
-			t.Errorf("found %q, expected the end %q", got, want)
+		if got := memberProblem(m, database.MariaDB.CrashUnsafe, now); !strings.HasSuffix(got, want+condition) {
+			t.Errorf("found %q, expected the end %q", got, want+condition)
 		}
 	}
 }

@@ -221,9 +221,10 @@ func (s *state) lastKnown(m lag.Member, crashUnsafe string) string {
 	if !m.CompleteTo.IsZero() {
 		loss := "data loss"
 		if !m.Synchronous.IsZero() {
-			loss = "no data loss if it stayed synchronous" + policy.UnlessCrashed(crashUnsafe) + ", otherwise"
+			loss = "no data loss if it stayed synchronous, otherwise"
 		}
-		text += fmt.Sprintf(" Complete up to %s: %s at most %s.", s.clock(m.CompleteTo), loss, words.Duration(s.now().Sub(m.CompleteTo)))
+		limit := words.Duration(s.now().Sub(m.CompleteTo)) + policy.UnlessCrashed(crashUnsafe)
+		text += fmt.Sprintf(" Complete up to %s: %s at most %s.", s.clock(m.CompleteTo), loss, limit)
 	}
 	return text
 }
