@@ -290,6 +290,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the source of a rebuild is reverted":                    203003453,
 		"the voters promote before a failover is confirmed":      969259835,
 		"a snapshot returns just before its rebuild resumes":     330570173,
+		"only the hold tells a new owner of the fence":           248204153,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range tier.Size(1, 20) {

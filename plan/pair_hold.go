@@ -79,6 +79,17 @@ func (r *databases) tryHolds(ctx context.Context) {
 	}
 }
 
+// hasUnrecordedHold reports whether an earlier owner of a planned run has taken a hold, but the record of its fence is lost.
+func (r *Runner) hasUnrecordedHold(run *Run, plan Plan) bool {
+	active := run.State == Running || run.State == Paused
+	if !run.Planned() || !active || !run.Blocked.IsZero() {
+		return false
+	}
+	return slices.ContainsFunc(plan.Databases, func(db Database) bool {
+		return db.Failover != nil && r.cluster.Members.Get(replicaset.HoldName(db.Name)).Holder == run.ID
+	})
+}
+
 // checkHolds is met if the fence of the run does not depend on the voters any more. The members may
 // have been fenced before the run, so that it has nothing else to change.
 func (r *databases) checkHolds(ctx context.Context) Condition {

@@ -248,12 +248,15 @@ func (r *Runner) dryExecution(plan Plan, run *Run) *execution {
 }
 
 // obey carries out the newest command, unless the run has done so. Before that, it learns from the stored
-// records whether an earlier owner has started the promotion.
+// records whether an earlier owner has started the fence or the promotion.
 func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	all, err := readRecords(ctx, r.cluster)
 	if later := all.replacement(m.ID); later != "" && !m.State.Final() {
 		m.end(Replaced, "replaced by "+later, time.Now())
 		return
+	}
+	if r.hasUnrecordedHold(&m.Run, plan) {
+		m.Blocked = time.Now() // so rollback_after limits the time for which the voters leave the pair alone
 	}
 	if m.Promoting.IsZero() && !m.Reopened && all.promotionStarted(plan, m.To) {
 		m.PromotionStarted(time.Now())
