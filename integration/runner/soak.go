@@ -51,6 +51,9 @@ func (r *runner) queue(scenarios []scenario, p period) (q *queue, unfixed error)
 		scenarios = slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return r.history.problems(s.name, p) == nil })
 	}
 	q = newQueue(scenarios, r.history, r.limit > 0 && !continues)
+	if r.seed > 0 { // it replaces the seeds of all failures of a scenario
+		q.turns = slices.CompactFunc(q.turns, func(a, b turn) bool { return a.seeded && a.name == b.name })
+	}
 	q.turns = slices.DeleteFunc(q.turns, func(t turn) bool {
 		// On the same code, even a pass would leave the failure open.
 		hasResult := continues && t.former.commit == r.commit && t.former.verdict != inconclusive

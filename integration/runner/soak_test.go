@@ -147,6 +147,15 @@ func TestInterruptedSeriesContinues(t *testing.T) {
 	})
 }
 
+func TestGivenSeedRunsOnce(t *testing.T) {
+	r := newRunner(t)
+	r.seed, r.history = 5, past(t, "2 broken 77 fail", "1 broken 78 fail")
+	q, _ := r.queue([]scenario{{name: "broken", seeded: true}}, recently(time.Now()))
+	if len(q.turns) != 1 {
+		t.Errorf("found %d turns for one seed, expected 1", len(q.turns))
+	}
+}
+
 func TestSeriesEndsWithinItsMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, begun := newRunner(t), time.Now()
