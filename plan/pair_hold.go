@@ -85,6 +85,9 @@ func (r *Runner) hasUnrecordedHold(run *Run, plan Plan) bool {
 	if !run.Planned() || !active || !run.Blocked.IsZero() {
 		return false
 	}
+	if run.Step == StepCheck { // an obstacle there ends the run at once, but only before its fence
+		return false
+	}
 	return slices.ContainsFunc(plan.Databases, func(db Database) bool {
 		return db.Failover != nil && r.cluster.Members.Get(replicaset.HoldName(db.Name)).Holder == run.ID
 	})
