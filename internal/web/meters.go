@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
@@ -198,7 +197,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o promotion.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
 			c.rpo, c.format = new(time.Duration(0)), lagOrNone
 			if d.CrashUnsafe != "" {
-				c.note = database.NoLoss(d.CrashUnsafe) + "."
+				c.note = "Data loss: none" + policy.UnlessCrashed(d.CrashUnsafe) + "."
 			}
 		}
 		if m.Stopped != "" {
