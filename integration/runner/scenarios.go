@@ -140,9 +140,9 @@ func (s scenario) cores() float64 {
 	switch {
 	case s.pkg == "integration/shop":
 		return 1.6
+	case strings.Contains(s.name, "Pair/"): // two at a time have starved each other into false failovers
+		return 1.6
 	case s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
-		return 1
-	case strings.Contains(s.name, "Pair/"): // three at a time have starved each other into false failovers
 		return 1
 	case s.pkg == "integration/stories", s.pkg == "integration/bgp": // these mostly wait
 		return 0.2
