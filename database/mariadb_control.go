@@ -338,7 +338,7 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 // applyReceived stops receiving, and returns an error unless all received transactions are applied. RESET SLAVE ALL
 // would delete the others. So would START SLAVE while neither thread runs.
 func (c mariaControl) applyReceived(ctx context.Context) error {
-	if err := await(ctx, c, mariaFinishStop, applyTimeout, "a STOP SLAVE of another session does not end"); err != nil {
+	if err := await(ctx, c, mariaFinishStop, killTime+applyTimeout, "a STOP SLAVE of another session does not end"); err != nil {
 		return err
 	}
 	source, err := one(c.query(ctx, mariaReplication))
@@ -355,16 +355,14 @@ func (c mariaControl) applyReceived(ctx context.Context) error {
 			return err
 		}
 	}
-	if source, err = one(c.query(ctx, mariaReplication)); err != nil {
-		return err
-	}
-	for end := time.Now().Add(applyTimeout); time.Now().Before(end); {
+	for end, last := time.Now().Add(applyTimeout), false; !last; {
+		last = time.Now().After(end) // a KILL can take all that time, and only the next check shows its effect
+		if source, err = one(c.query(ctx, mariaReplication)); err != nil {
+			return err
+		}
 		if applied, err := c.reach(ctx, source["Gtid_IO_Pos"]); err != nil || applied {
 			return err
 		}
-	}
-	if source, err = one(c.query(ctx, mariaReplication)); err != nil {
-		return err
 	}
 	return &Error{StatementFailed, fmt.Errorf("received transactions up to %s, but applied them only up to %s (%s). To give up the others, run STOP SLAVE; RESET SLAVE ALL",
 		source["Gtid_IO_Pos"], source["Gtid_Slave_Pos"], cmp.Or(source["Last_SQL_Error"], source["Slave_SQL_State"]))}

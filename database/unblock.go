@@ -43,6 +43,9 @@ func (c pgControl) unblockAfter(ctx context.Context, began time.Time) error {
 	return c.unblock(ctx)
 }
 
+// killTime is the time for which KILL can wait for a lock that its session holds, as in SLEEP().
+const killTime = 2 * time.Second
+
 // mariaUnblock has the placeholder for a position. It ends the sessions unless the replica reaches that soon: the
 // list of sessions does not show a wait for a row.
 const mariaUnblock = `
