@@ -152,10 +152,19 @@ func (t *tracker) allowFor(p *member) {
 func (t *tracker) record(p *member) {
 	p.written.add(p.read, p.state.Written)
 	unasked := slices.ContainsFunc(t.members, func(m *member) bool { return errors.Is(m.err, errNotMeasured) })
-	if _, err := t.primary(); err == nil && !unasked {
+	if _, err := t.primary(); err == nil && !unasked && !t.overtaken(p) {
 		t.history.add(p.read, p.state.Written)
 		p.recorded = p.read
 	}
+}
+
+// overtaken reports whether a primary is fenced, and seems to be the only one just because its successor does not answer.
+func (t *tracker) overtaken(p *member) bool {
+	return p.state.ReadOnly && slices.ContainsFunc(t.members, func(o *member) bool {
+		open := o.writers.until
+		promotedSince := p.following.After(open) // and not opened yet
+		return o.state.Role == database.Primary && open.After(p.writers.until) && !promotedSince
+	})
 }
 
 func (t *tracker) addPrimary(p *member) {

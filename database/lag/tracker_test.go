@@ -529,3 +529,32 @@ func TestNoLagAfterASecondPrimary(t *testing.T) {
 		t.Errorf("found %s, expected no lag above the RPO", text(s.Member("c")))
 	}
 }
+
+// One measurement of a new primary fails, while the former primary and its replica answer.
+func TestFencedFormerPrimaryProvesNothing(t *testing.T) {
+	lost := &database.Error{Fault: database.Unreachable, Err: errors.New("conn closed")}
+	for name, c := range map[string]struct {
+		former      error // of a and b during the failover
+		fencedAgain bool
+	}{"it returns": {former: lost}, "it was never lost": {}, "the new one is fenced too": {lost, true}} {
+		r := newRig()
+		r.pass(5, "b", "c")
+		r.idle, r.states["a"].ReadOnly, r.errs["a"], r.errs["b"] = true, true, c.former, c.former
+		r.pass(3)
+		promoted := r.now.Add(time.Second)
+		r.states["c"] = &database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 2000}}
+		r.pass(10)
+		r.states["c"].ReadOnly = c.fencedAgain
+		r.pass(1)
+		r.errs["c"] = lost
+		r.pass(1)
+		r.errs["a"], r.errs["b"] = nil, nil
+		for _, answer := range []error{lost, nil} {
+			r.errs["c"] = answer
+			r.pass(1)
+			if b := r.current().Member("b"); b.CompleteTo.After(promoted) {
+				t.Errorf("%s: found %s, complete to %s, but it lacks all changes after %s", name, text(b), b.CompleteTo, promoted)
+			}
+		}
+	}
+}
