@@ -348,5 +348,5 @@ func (r *Replicator) Choose(ctx context.Context, names []string, site string, at
 // targetsFor returns the targets from which the place at a site can restore; all if there is no such place.
 func (d Dataset) targetsFor(site string) []Location {
 	place, found := d.PlaceAt(site)
-	return slices.DeleteFunc(slices.Clone(d.Targets), func(t Location) bool { return found && !t.Usable(place.Node, place.Site) })
+	return slices.DeleteFunc(slices.Clone(d.Targets), func(t Location) bool { return found && !t.Readable(place.Node, place.Site) })
 }

@@ -72,22 +72,33 @@ type Settings struct {
 	S3     store.S3
 	// Servers are the nodes that serve the directory to the other nodes with the role replicate; nil if it is not served.
 	Servers []store.Peer
+	// ReadOnly reports that those nodes may only read the folder, and give orders.
+	ReadOnly bool
 
-	client *store.Client // nil unless this node reaches the directory through Servers
+	elsewhere bool          // this host lacks the directory; the same path is another store here
+	client    *store.Client // nil unless this node reaches the directory through Servers
 }
 
-// Usable reports whether a node with the role replicate can reach the store.
+// Usable reports whether a node with the role replicate can write to the store.
 func (s Settings) Usable(node, site string) bool {
-	return s.local(node, site) || len(s.Servers) > 0
+	return s.Local(node, site) || len(s.Servers) > 0 && !s.ReadOnly
 }
 
-// Open opens the store. In a directory, only regular files are objects: see Dataset.Open.
+// Readable reports whether a node with the role replicate can read the store, and give orders in it.
+func (s Settings) Readable(node, site string) bool {
+	return s.Local(node, site) || len(s.Servers) > 0
+}
+
+// Open opens the store. All parts and commands do that here. In a directory, only regular files are objects: see
+// Dataset.Open.
 func (l Location) Open() (objects.Place, error) {
 	var s store.Store
 	var err error
 	switch {
 	case l.client != nil:
 		s, err = l.client.Open(l.Name, l.Dir, l.Servers)
+	case l.elsewhere:
+		err = fmt.Errorf("it is the directory %s of %s, which this host can't reach: repeat the command there", l.Dir, cmp.Or(l.Node, l.Site))
 	case l.Dir != "":
 		s, err = store.OpenDir(l.Dir, l.Prefix)
 	default:

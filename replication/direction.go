@@ -247,7 +247,7 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 			return nil // the configured direction was never changed
 		case !answered(unread[i]):
 			return unread[i]
-		case !d.Stores()[i].Usable(cfg.Node, cfg.Site):
+		case !d.Stores()[i].Readable(cfg.Node, cfg.Site):
 			return ErrElsewhere
 		}
 		at.renews = true

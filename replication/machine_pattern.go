@@ -99,7 +99,7 @@ func (c Config) storedMembers(ctx context.Context) memberships {
 	found := memberships{}
 	for _, d := range c.Datasets {
 		for _, t := range d.Targets {
-			if !d.IsPattern() || c.Node != "" && !t.Usable(c.Node, c.Site) {
+			if !d.IsPattern() || c.Node != "" && !t.Readable(c.Node, c.Site) {
 				continue
 			}
 			if at, err := t.Open(); err == nil { // the jobs report the errors of stores

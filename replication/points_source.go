@@ -60,7 +60,7 @@ func (d Dataset) readsPlace(p RestorePlace) bool {
 	if d.traits().onHypervisor {
 		return d.reaches(p.Node, p.Site)
 	}
-	return d.Source.local(p.Node, p.Site) && (p.Path == d.Source.Dir || d.Points.Pre != nil)
+	return d.Source.Local(p.Node, p.Site) && (p.Path == d.Source.Dir || d.Points.Pre != nil)
 }
 
 // mayCopy reports whether a node is eligible in any direction of a path or a machine.

@@ -23,7 +23,7 @@ type record struct {
 	renews  bool    // Read replaces a record that can't be trusted by a new record
 }
 
-func leaseKey(dataset string) string { return store.Folder + "lease/" + dataset }
+func leaseKey(dataset string) string { return store.Leases + dataset }
 
 // record returns the record in a store of the dataset. at is that store.
 func (d Dataset) record(l Location, at store.Store) record {
@@ -186,7 +186,7 @@ func (r *Replicator) Renew(ctx context.Context, dataset string) error {
 	now, _, _ := d.readDirection(ctx) // a store that does not answer has an error below
 	renewed := make([]bool, len(d.Stores()))
 	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) error {
-		if !d.Stores()[i].Usable(cfg.Node, cfg.Site) {
+		if !d.Stores()[i].Readable(cfg.Node, cfg.Site) {
 			return nil
 		}
 		rejected, _, err := at.Read(ctx)

@@ -94,9 +94,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	r.checkBandwidth()
 	r.surveys.began = time.Now()
 	for {
-		r.mu.Lock()
-		cfg := r.configured
-		r.mu.Unlock()
+		cfg := r.Config()
 		r.reconcile(ctx, r.config())
 		stopFollowing := start(ctx, func(ctx context.Context) { r.followServices(ctx, cfg) })
 		stopWatching := start(ctx, func(ctx context.Context) {
@@ -265,7 +263,7 @@ func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reache
 // readOwner reads the lease for a job that does not run on this node. It is an error if the lease never had an owner: the
 // directory of the store may not be mounted here. Without conditional writes, only the node of run_on may give orders.
 func (j *job) readOwner(ctx context.Context) error {
-	if !j.target.Usable(j.cfg.Node, j.cfg.Site) {
+	if !j.target.Readable(j.cfg.Node, j.cfg.Site) {
 		return ErrElsewhere
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -415,9 +413,13 @@ func Newest(own []Status, others ...[]Status) []Status {
 	return own
 }
 
-// Dataset returns a dataset whose methods reach the directories of other nodes with the key of this node.
-func (r *Replicator) Dataset(name string) (Dataset, error) {
+// Config returns the settings, whose stores reach the directories of other nodes with the key of this node. The other
+// parts of a node must take their datasets from it.
+func (r *Replicator) Config() Config {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.configured.Find(name)
+	return r.configured
 }
+
+// Dataset returns a dataset of Config.
+func (r *Replicator) Dataset(name string) (Dataset, error) { return r.Config().Find(name) }

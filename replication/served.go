@@ -2,59 +2,74 @@ package replication
 
 import (
 	"crypto/ed25519"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/store"
 )
 
-// local reports whether a node can use the store without another node.
-func (s Settings) local(node, site string) bool {
+// Local reports whether a node can use the store without another node.
+func (s Settings) Local(node, site string) bool {
 	return s.Dir == "" || s.Shared || (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
 }
 
 // LocalDirectory returns the path of a folder that is on the host of this node, or "".
 func (c Config) LocalDirectory(l Location) string {
-	if !c.Active || l.Dir == "" || !l.local(c.Node, c.Site) {
+	if !c.Active || l.Dir == "" || !l.Local(c.Node, c.Site) {
 		return ""
 	}
 	return filepath.Join(l.Dir, l.Prefix)
 }
 
-// ServeDirectories sets the Servers of the directories that some node with the role replicate needs and lacks. That is
-// each store of a dataset of objects, because any of them can become the source. The target of recovery points is served
-// only if no node has both it and the source, or if the node of a place lacks it.
+// ServeDirectories sets the Servers of the directories that some node with the role replicate lacks.
 func (c *Config) ServeDirectories() {
 	for i := range c.Datasets {
 		d := &c.Datasets[i]
 		if d.traits().sourceIsStore {
-			c.serve(&d.Source)
+			c.serve(&d.Source, true)
 		}
 		for j := range d.Targets {
-			lacks := func(p RestorePlace) bool { return !d.Targets[j].local(p.Node, p.Site) }
-			if d.traits().sourceIsStore || len(c.Eligible(*d, d.Targets[j])) == 0 || slices.ContainsFunc(d.Places(), lacks) {
-				c.serve(&d.Targets[j])
-			}
+			c.serve(&d.Targets[j], c.writesFromOthers(*d, d.Targets[j]))
 		}
 	}
 }
 
-func (c *Config) serve(l *Location) {
+// writesFromOthers reports whether other nodes must write to a target. Otherwise a stolen node can't delete its backups.
+func (c Config) writesFromOthers(d Dataset, target Location) bool {
+	lacksTarget := func(p RestorePlace) bool { return !target.Local(p.Node, p.Site) }
+	switch {
+	case d.traits().sourceIsStore: // any store can become the source
+		return true
+	case len(c.Eligible(d, target)) == 0: // no node has both the source and the target
+		return true
+	}
+	return d.Movable() && slices.ContainsFunc(d.Places(), lacksTarget) // a place can become the source
+}
+
+func (c *Config) serve(l *Location, writable bool) {
 	var servers []store.Peer
 	needed := false
 	for _, n := range c.Nodes {
 		switch p := c.peer(n); {
 		case p.Key == nil:
-		case !l.local(n.Name, n.Site):
+		case !l.Local(n.Name, n.Site):
 			needed = true
 		case p.Address.IsValid():
 			servers = append(servers, p)
 		}
 	}
-	if needed {
-		l.Servers = servers
+	if !needed {
+		return
+	}
+	l.Servers, l.ReadOnly = servers, !writable
+	if writable || c.Stores[l.Name].Servers == nil {
 		c.Stores[l.Name] = l.Settings
 	}
 }
@@ -69,9 +84,17 @@ func (c Config) Served(node string) store.Served {
 	stores := map[string]store.Export{}
 	for _, d := range c.Datasets {
 		for _, l := range d.Stores() {
-			if slices.ContainsFunc(l.Servers, func(p store.Peer) bool { return p.Name == node }) {
-				stores[l.Name] = store.Export{Dir: l.Dir, Folders: append(stores[l.Name].Folders, l.Prefix)}
+			if !slices.ContainsFunc(l.Servers, func(p store.Peer) bool { return p.Name == node }) {
+				continue
 			}
+			e := stores[l.Name]
+			e.Dir = l.Dir
+			if l.ReadOnly {
+				e.ReadOnly = append(e.ReadOnly, l.Prefix)
+			} else {
+				e.Folders = append(e.Folders, l.Prefix)
+			}
+			stores[l.Name] = e
 		}
 	}
 	if len(stores) == 0 {
@@ -91,6 +114,31 @@ func (c Config) WithKey(key func() (ed25519.PrivateKey, error)) Config {
 	return c.withClient(c.newClient(key))
 }
 
+// OnHost returns the settings for a command on the host with an address. It reads the recovery points on that host itself,
+// because the node that serves them may be down. A host that is no node may have got the disk of any vault.
+func (c Config) OnHost(address netip.Addr, isNode bool) Config {
+	direct := func(t Location) Location {
+		_, err := os.Stat(t.Dir)
+		present := !errors.Is(err, fs.ErrNotExist)
+		sameHost := slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == t.Node && n.Address.Addr() == address })
+		switch {
+		case t.Local("", ""): // a bucket, or a directory of all hosts
+		case !isNode:
+			t.elsewhere, t.client = !present, nil
+		case sameHost && present:
+			t.elsewhere, t.client = false, nil
+		}
+		return t
+	}
+	c.Datasets = slices.Clone(c.Datasets)
+	for i, d := range c.Datasets {
+		if d.Points != nil {
+			c.Datasets[i].Targets = words.Each(d.Targets, direct)
+		}
+	}
+	return c
+}
+
 func (c Config) newClient(key func() (ed25519.PrivateKey, error)) *store.Client {
 	return store.NewClient(func() (ed25519.PrivateKey, error) {
 		if !c.Active {
@@ -104,7 +152,8 @@ func (c Config) newClient(key func() (ed25519.PrivateKey, error)) *store.Client 
 // as another store. Without the name of a node, all directories count as local.
 func (c Config) withClient(client *store.Client) Config {
 	connect := func(s *Settings) {
-		if c.Node != "" && len(s.Servers) > 0 && !s.local(c.Node, c.Site) {
+		s.elsewhere = c.Node != "" && !s.Local(c.Node, c.Site)
+		if s.elsewhere && len(s.Servers) > 0 {
 			s.client = client
 		}
 	}

@@ -1,9 +1,12 @@
 package replication
 
 import (
+	"crypto/ed25519"
 	"fmt"
 	"net/netip"
 	"testing"
+
+	"github.com/scloudstack/pharos/store"
 )
 
 func TestServedDirectories(t *testing.T) {
@@ -19,7 +22,7 @@ func TestServedDirectories(t *testing.T) {
 		{"a site", Dataset{Source: at("a", Settings{Dir: "/srv", Site: "one"}), Targets: []Location{at("bucket", Settings{})}}, "[a c]"},
 		{"shared", Dataset{Source: at("a", Settings{Dir: "/a", Site: "one", Shared: true}), Targets: []Location{at("b", Settings{Dir: "/b"})}}, "[]"},
 		{"points at another node", Dataset{Source: path, Targets: []Location{ofB}, Points: &Points{}}, "[b]"},
-		{"points at the same node", Dataset{Source: path, Targets: []Location{ofA}, Points: &Points{}}, "[]"},
+		{"points at the same node", Dataset{Source: path, Targets: []Location{ofA}, Points: &Points{}}, "[a]"}, // to be read
 	} {
 		address := netip.MustParseAddrPort("192.0.2.1:1")
 		cfg := Config{
@@ -38,6 +41,37 @@ func TestServedDirectories(t *testing.T) {
 		d := cfg.Datasets[0]
 		if fmt.Sprint(got) != c.want || d.Points != nil && fmt.Sprint(cfg.Eligible(d, d.Targets...)) != "[a]" {
 			t.Errorf("%s: %v serve, %v may copy", c.name, got, cfg.Eligible(d, d.Targets...))
+		}
+	}
+}
+
+// The vault is a directory of the node b. The host of the test has the same path, with nothing in it.
+func TestVaultIsOnePlace(t *testing.T) {
+	vault := Location{Name: "vault", Settings: Settings{Dir: t.TempDir(), Node: "b", Site: "two"}, Prefix: "db/"}
+	address := func(host byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), 1) }
+	cfg := Config{
+		Node: "a", Site: "one", Active: true, Signers: signers("a", "b"), Stores: map[string]Settings{},
+		Nodes:    []Node{{Name: "a", Site: "one", Address: address(1)}, {Name: "b", Site: "two", Address: address(2)}},
+		Datasets: []Dataset{{Targets: []Location{vault}, Points: &Points{Database: &Database{}, Places: []RestorePlace{{Node: "a", Site: "one"}}}}},
+	}
+	key := func() (ed25519.PrivateKey, error) { return ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), nil }
+	if _, err := cfg.WithKey(key).Datasets[0].Targets[0].Open(); err == nil {
+		t.Error("a opens its own directory for a vault that nobody serves")
+	}
+	cfg.ServeDirectories()
+	if e := cfg.Served("b").Stores["vault"]; len(e.Folders) > 0 || len(e.ReadOnly) != 1 {
+		t.Errorf("b serves %+v, expected a folder that can only be read", e)
+	}
+	for name, c := range map[string]struct {
+		cfg    Config
+		remote bool
+	}{
+		"another host":           {cfg.WithKey(key).OnHost(address(1).Addr(), true), true},
+		"the host of the vault":  {cfg.WithKey(key).OnHost(address(2).Addr(), true), false},
+		"a host that is no node": {cfg.WithKey(key).OnHost(address(1).Addr(), false), false},
+	} {
+		if at, err := c.cfg.Datasets[0].Targets[0].Open(); err != nil || store.Remote(at.Store) != c.remote {
+			t.Errorf("%s: found %v, %v", name, at.Store, err)
 		}
 	}
 }

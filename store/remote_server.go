@@ -37,6 +37,8 @@ type Export struct {
 	Dir string
 	// Folders are the prefixes of the keys that other nodes may use, beside Folder. Each is empty or ends with "/".
 	Folders []string
+	// ReadOnly are the prefixes that they may only read. Without Folders, they may write nothing but Leases.
+	ReadOnly []string
 }
 
 // Served are the directories of a node, and the nodes that may use them.
@@ -69,7 +71,7 @@ func Serve(ctx context.Context, l net.Listener, key ed25519.PrivateKey, served S
 	})
 	for name, e := range served.Stores {
 		if err == nil {
-			s.dirs[name], err = OpenDir(e.Dir, e.Folders...)
+			s.dirs[name], err = OpenDir(e.Dir, slices.Concat(e.Folders, e.ReadOnly)...)
 		}
 	}
 	if err != nil {
@@ -149,10 +151,10 @@ func (s *server) handle(ctx context.Context, method string, x *request, running 
 	}
 	e := s.Stores[c.Store]
 	if method != "sync" && method != "uploads" { // they name no object
-		err = e.permit(string(c.Key))
+		err = e.permit(method, string(c.Key))
 	}
 	if method == "copy" {
-		err = cmp.Or(err, e.permit(string(c.Other)))
+		err = cmp.Or(err, e.permit(method, string(c.Other)))
 	}
 	if err != nil {
 		return reply{}, err
@@ -178,13 +180,24 @@ func (c call) validate(method string) error {
 	return nil
 }
 
-// permit returns an error unless other nodes may use a key or a prefix.
-func (e Export) permit(key string) error {
+// permit returns an error unless other nodes may call a method with a key or a prefix.
+func (e Export) permit(method, key string) error {
 	inside := func(folder string) bool { return strings.HasPrefix(key, folder) }
-	if isInternal(key) || !inside(Folder) && !slices.ContainsFunc(e.Folders, inside) {
-		return &remoteError{fmt.Sprintf("%s: %q is not in the folder of a dataset, so only this node can use it", e.Dir, key), ErrCredentials}
+	own := Folder
+	if len(e.Folders) == 0 {
+		own = Leases // operators give their orders there, from any node
 	}
-	return nil
+	reads := method == "list" || method == "open" || method == "stat"
+	switch {
+	case isInternal(key):
+	case inside(own), slices.ContainsFunc(e.Folders, inside):
+		return nil
+	case slices.ContainsFunc(e.ReadOnly, inside) && reads:
+		return nil
+	case slices.ContainsFunc(e.ReadOnly, inside):
+		return &remoteError{fmt.Sprintf("%s: other nodes may only read %q", e.Dir, key), ErrCredentials}
+	}
+	return &remoteError{fmt.Sprintf("%s: %q is not in the folder of a dataset, so only this node can use it", e.Dir, key), ErrCredentials}
 }
 
 // request is a running request with its response. Each read and write must end within stallTime.
@@ -321,7 +334,7 @@ func (x *request) open(ctx context.Context, dir Store, key string, r Range) erro
 func (x *request) uploads(ctx context.Context, dir Store, e Export, prefix string) error {
 	all, err := dir.Uploads(ctx, prefix)
 	for _, u := range all {
-		if err == nil && e.permit(u.Key) == nil {
+		if err == nil && e.permit("uploads", u.Key) == nil {
 			err = x.send(reply{Key: []byte(u.Key), Upload: u.ID, Object: Object{Modified: u.Started}})
 		}
 	}

@@ -67,7 +67,7 @@ func connectAs(t *testing.T, name string, servers ...Peer) Store {
 
 // OpenServed returns a directory as another node reaches it.
 func OpenServed(t *testing.T, dir string) Store {
-	p, _ := serveAs(t, "server", Export{dir, []string{""}})
+	p, _ := serveAs(t, "server", Export{Dir: dir, Folders: []string{""}})
 	return connectAs(t, "client", p)
 }
 
@@ -88,8 +88,8 @@ func listAll(ctx context.Context, s Store, prefix string) (all []Object, _ error
 
 func TestServedDirectoryNeedsTheKeysOfBothNodes(t *testing.T) {
 	dir := t.TempDir()
-	server, _ := serveAs(t, "server", Export{dir, []string{""}})
-	impostor, _ := serveAs(t, "impostor", Export{dir, []string{""}})
+	server, _ := serveAs(t, "server", Export{Dir: dir, Folders: []string{""}})
+	impostor, _ := serveAs(t, "impostor", Export{Dir: dir, Folders: []string{""}})
 	impostor.Key = server.Key
 	for name, s := range map[string]Store{"stranger": connectAs(t, "stranger", server), "impostor": connectAs(t, "client", impostor)} {
 		if err := putText(t.Context(), s, "x", "x"); !errors.Is(err, ErrUnavailable) {
@@ -101,12 +101,44 @@ func TestServedDirectoryNeedsTheKeysOfBothNodes(t *testing.T) {
 	}
 }
 
+func TestClientCanOnlyReadAVault(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	local := check(OpenDir(dir))
+	for _, key := range []string{"vms/pack", Folder + "trash/file"} {
+		if err := putText(ctx, local, key, "x"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p, _ := serveAs(t, "server", Export{Dir: dir, ReadOnly: []string{"vms/"}})
+	s := connectAs(t, "client", p)
+	pack := check(s.Stat(ctx, "vms/pack"))
+	if all, err := listAll(ctx, s, "vms/"); err != nil || len(all) != 1 {
+		t.Errorf("listed %v, %v", all, err)
+	}
+	if err := putText(ctx, s, Leases+"vms", "order"); err != nil {
+		t.Errorf("an order: %v", err)
+	}
+	errOf := func(_ any, err error) error { return err }
+	for name, err := range map[string]error{
+		"overwrite":      putText(ctx, s, "vms/pack", "y"),
+		"delete":         s.Delete(ctx, "vms/pack", pack.ETag),
+		"copy":           s.Copy(ctx, pack, "vms/other"),
+		"upload":         errOf(s.StartUpload(ctx, "vms/big", nil)),
+		"read the trash": errOf(s.Stat(ctx, Folder+"trash/file")),
+		"leave a lease":  putText(ctx, s, Leases+"../../vms/pack", "y"),
+	} {
+		if err == nil {
+			t.Errorf("%s: succeeded", name)
+		}
+	}
+}
+
 func TestHostileClientStaysInTheFoldersOfDatasets(t *testing.T) {
 	ctx, outside, dir := t.Context(), t.TempDir(), t.TempDir()
 	if err := errors.Join(os.Mkdir(dir+"/up", 0o700), os.Symlink(outside, dir+"/up/link"), os.WriteFile(outside+"/secret", nil, 0o600), os.WriteFile(dir+"/secret", nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	p, _ := serveAs(t, "server", Export{dir, []string{"up/"}})
+	p, _ := serveAs(t, "server", Export{Dir: dir, Folders: []string{"up/"}})
 	s := connectAs(t, "client", p)
 	if err := putText(ctx, s, "up/x", "x"); err != nil {
 		t.Fatal(err)
@@ -254,7 +286,7 @@ func TestNamesNeedNotBeUTF8(t *testing.T) {
 }
 
 func TestAnotherNodeOfTheSiteServes(t *testing.T) {
-	e := Export{t.TempDir(), []string{""}}
+	e := Export{Dir: t.TempDir(), Folders: []string{""}}
 	first, stop := serveAs(t, "first", e)
 	second, _ := serveAs(t, "second", e)
 	s := WithRetries(connectAs(t, "client", first, second))
@@ -269,7 +301,7 @@ func TestAnotherNodeOfTheSiteServes(t *testing.T) {
 // TestLongMessagesCountAsSeveralRequests limits the memory that one node can take with its messages.
 func TestLongMessagesCountAsSeveralRequests(t *testing.T) {
 	dir := t.TempDir()
-	s := &server{Served: Served{Stores: map[string]Export{"files": {dir, []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
+	s := &server{Served: Served{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
 	for _, tt := range []struct {
 		others int32
 		bytes  int
@@ -295,7 +327,7 @@ func FuzzRemoteRequest(f *testing.F) {
 	f.Add("open", frames(call{Store: "files", Key: []byte("x"), Range: Range{Offset: 7}}))
 	f.Add("finish-upload", frames(call{Store: "files", Key: []byte("x"), Upload: "A", Parts: []Part{{Size: -1}}}))
 	dir := f.TempDir()
-	s := &server{Served: Served{Stores: map[string]Export{"files": {dir, []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
+	s := &server{Served: Served{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
 		_, _ = s.handle(t.Context(), method, &request{w: io.Discard, body: bytes.NewReader(body), control: http.NewResponseController(nil), traffic: &Traffic{}}, new(atomic.Int32))
 	})

@@ -16,6 +16,9 @@ import (
 // List skips them unless its prefix begins with Folder.
 const Folder = ".pharos/"
 
+// Leases is the prefix of the leases in a store.
+const Leases = Folder + "lease/"
+
 // Absent is the condition of a write that must not replace an object.
 const Absent = "*"
 

@@ -67,15 +67,17 @@ func (a *app) replicationConfig(ctx context.Context, path string) (replication.C
 	if err != nil {
 		return replication.Config{}, err
 	}
-	cfg := s.Replication
+	cfg, host, isNode := s.Replication, s.Node.Address, !s.NodeGuessed
 	key, err := node.LoadIdentity(s.KeyFile) // only the directories of other nodes need it
 	for _, n := range s.Nodes {              // the file may not name this node, and the same path is another store on each node
 		own := string(n.Name) == running || err == nil && n.PublicKey.Equal(key.Public())
 		if own && a.node == "" {
 			cfg.Node, cfg.Site, cfg.Active = string(n.Name), string(n.Site), n.Roles.Replicate
+			host, isNode = n.Address, true
 		}
 	}
-	return cfg.WithKey(func() (ed25519.PrivateKey, error) { return key, err }), nil
+	cfg = cfg.WithKey(func() (ed25519.PrivateKey, error) { return key, err })
+	return cfg.OnHost(host, isNode), nil
 }
 
 // findDataset returns a dataset of the configuration at path, or of the running node if path is empty.

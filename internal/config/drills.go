@@ -199,7 +199,7 @@ func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
 		r.reject(n, "dir", nested(path, d.Dir), "found %s, which overlaps with %s (%s): expected another directory", d.Dir, owner, path)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.s.Replication.Stores)) {
-		if s := r.s.Replication.Stores[name]; s.Dir != "" && s.Usable(node, site) {
+		if s := r.s.Replication.Stores[name]; s.Dir != "" && s.Local(node, site) {
 			overlap(s.Dir, "the store "+name)
 		}
 	}
@@ -210,10 +210,10 @@ func (r *settingsReader) validateDrill(n *yamlNode, d *drill.Plan) {
 			}
 		} else if at, there := set.PlaceAt(site); there && at.Node == node {
 			overlap(at.Path, "the place of dataset "+set.Name)
-		} else if set.Points != nil && set.Source.Dir != "" && set.Source.Usable(node, site) {
+		} else if set.Points != nil && set.Source.Dir != "" && set.Source.Local(node, site) {
 			overlap(set.Source.Dir, "the source of dataset "+set.Name)
 		}
-		usable := slices.ContainsFunc(d.Surviving(set), func(t replication.Location) bool { return t.Usable(node, site) })
+		usable := slices.ContainsFunc(d.Surviving(set), func(t replication.Location) bool { return t.Readable(node, site) })
 		r.reject(n, "node", slices.Contains(d.Restorable, set.Name) && !usable, "found %s, which can't use a store with the recovery points of %s after the loss of the sites in from", node, set.Name)
 	}
 }

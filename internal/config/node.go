@@ -102,7 +102,7 @@ func (r *settingsReader) findNode(root, at *yamlNode, from string) {
 			r.errors = append(r.errors, finding{cmp.Or(r.nodeSection, root).at, text})
 			return
 		}
-		s.Node.Name = s.Nodes[0].Name
+		s.Node.Name, s.NodeGuessed = s.Nodes[0].Name, true
 		r.warnings = append(r.warnings, finding{root.at, fmt.Sprintf("no node is selected: using %s, the first of nodes", s.Node.Name)})
 	}
 	i := slices.IndexFunc(s.Nodes, func(n Node) bool { return n.Name == s.Node.Name })

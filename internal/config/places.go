@@ -60,7 +60,7 @@ func (r *settingsReader) validatePlacePath(n *yamlNode, p replication.RestorePla
 	}
 	stores := r.s.Replication.Stores
 	for _, name := range slices.Sorted(maps.Keys(stores)) {
-		if s := stores[name]; s.Dir != "" && s.Usable(p.Node, p.Site) && nested(s.Dir, p.Path) {
+		if s := stores[name]; s.Dir != "" && s.Local(p.Node, p.Site) && nested(s.Dir, p.Path) {
 			r.errorf(n.get("path"), "found %s, which overlaps with the store %s (%s): expected another path", p.Path, name, s.Dir)
 		}
 	}
@@ -84,7 +84,7 @@ func nested(a, b string) bool {
 func (r *settingsReader) validateRestorers(n *yamlNode, d replication.Dataset) {
 	c := r.s.Replication
 	for _, p := range d.Places() {
-		if !slices.ContainsFunc(d.Targets, func(t replication.Location) bool { return t.Usable(p.Node, p.Site) }) && len(d.Targets) > 0 {
+		if !slices.ContainsFunc(d.Targets, func(t replication.Location) bool { return t.Readable(p.Node, p.Site) }) && len(d.Targets) > 0 {
 			r.errorf(n, "node %s can't use a store in \"to\": see address and public_key of the nodes, and node and site of the stores", p.Node)
 		}
 		if p.Node == c.Node && nested(p.Path, c.Folder) {

@@ -73,6 +73,9 @@ type Settings struct {
 
 	Transfer transfer.Config // see Secondaries for the keys that were missing at the start
 
+	// NodeGuessed reports that Node is only the first of Nodes: see Options.AnyNode.
+	NodeGuessed bool
+
 	AgentPort int // for the agent checks of HAProxy; 0 if there is none
 
 	Replication replication.Config

@@ -45,7 +45,7 @@ func (n *Node) Restorable(ctx context.Context, dataset, store string) (replicati
 		return replication.Restorable{}, err
 	}
 	cfg := n.state().running.settings.Replication
-	if target, err := d.Target(store); err == nil && !target.Usable(cfg.Node, cfg.Site) { // the same path is another directory here
+	if target, err := d.Target(store); err == nil && !target.Readable(cfg.Node, cfg.Site) { // the same path is another directory here
 		return replication.Restorable{}, fmt.Errorf("%s has no access to the store %s: open this page on %s", cfg.Node, store, words.Or(cfg.Eligible(d, target)))
 	}
 	return d.Restorable(ctx, store, nil)

@@ -30,11 +30,11 @@ const (
 // restorePart restores datasets to the places of this node for runs of plans, if it has the role replicate. It also
 // keeps retention from deleting the states that runs have chosen. Other nodes only show the places.
 func (n *Node) restorePart(b *builder) (part, error) {
-	r := restorer.New(b.settings.Replication, func() { signal(n.reportNow) }, n.log.With("part", "restore"))
+	r := restorer.New(n.replicator.Config(), func() { signal(n.reportNow) }, n.log.With("part", "restore"))
 	n.restorer = r
 	p := part{
 		name:   "restore",
-		apply:  infallible(func(s *config.Settings) { r.Reconfigure(s.Replication) }),
+		apply:  infallible(func(*config.Settings) { r.Reconfigure(n.replicator.Config()) }), // replicatePart comes first
 		status: func(s *api.Status) { s.Places = n.places() },
 	}
 	if b.settings.Node.Roles.Replicate {
