@@ -64,7 +64,7 @@ func (s setup) makeRoot() error {
 		func() error { return errors.Join(t.bind(tmp, "/tmp"), t.bind(tmp, "/var/tmp"), t.bind(data, data)) },
 		func() error { return t.show(s.Show) },
 		func() error { return t.writeHosts(s.Hosts) },
-		func() error { t.link(s.Links, data); return nil },
+		func() error { return t.link(s.Links, data) },
 		func() error { return readOnly(t.root) },
 		t.enter,
 	} {
@@ -77,11 +77,10 @@ func (s setup) makeRoot() error {
 
 // findSplits finds the directories above mount points and hidden paths.
 func (t *tree) findSplits() error {
-	table, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := safepath.Mounts()
 	paths := slices.Clone(t.hidden)
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(table)) {
-		paths = append(paths, unescape.Replace(strings.Split(line, " ")[4]))
+	for _, m := range mounts {
+		paths = append(paths, m.Point)
 	}
 	t.split = map[string]bool{}
 	for _, path := range paths {
@@ -212,18 +211,23 @@ func (t *tree) writeHosts(hosts map[string]netip.Addr) error {
 	return errors.Join(os.MkdirAll(t.root+"/etc", 0o755), os.WriteFile(t.root+hostsFile, append(text, others...), 0o644))
 }
 
-// link creates the symbolic links that are possible. It begins with the deepest, so that none is made through another.
-func (t *tree) link(links map[string]string, data string) {
+// link creates the symbolic links to restored data. Without one, an application would not use that data.
+func (t *tree) link(links map[string]string, data string) error {
 	root, err := os.OpenRoot(t.root) // a link of the host that the tree shows must not lead out of it
 	if err != nil {
-		return
+		return err
 	}
 	defer root.Close()
-	for _, path := range slices.Backward(slices.Sorted(maps.Keys(links))) {
-		if root.MkdirAll("."+filepath.Dir(path), 0o755) == nil {
-			_ = root.Symlink(filepath.Join(data, links[path]), "."+path)
+	for _, path := range slices.Backward(slices.Sorted(maps.Keys(links))) { // none is made through another
+		err := root.MkdirAll("."+filepath.Dir(path), 0o755)
+		if err == nil {
+			err = root.Symlink(filepath.Join(data, links[path]), "."+path)
+		}
+		if err != nil {
+			return fmt.Errorf("can't show the restored data of %s as %s: %w", links[path], path, err)
 		}
 	}
+	return nil
 }
 
 // mountProc mounts /proc and /sys, and sets the parameters of the kernel. Only the folders of
