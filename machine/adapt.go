@@ -31,10 +31,10 @@ func portable(definition string, at Place, stored func(disk string) bool) (*libv
 }
 
 // adapt replaces the things in a definition that this host lacks, and describes the changes. It fails for those that have
-// no replacement. variables is the size of the stored UEFI variables.
-func (h Host) adapt(d *libvirtxml.Domain, variables int) (changes []string, err error) {
-	if wanted := firmwareOf(d, variables); wanted != nil {
-		f, found := h.firmwareFor(*wanted)
+// no replacement. wanted is the firmware of the stored definition, or nil.
+func (h Host) adapt(d *libvirtxml.Domain, wanted *Firmware, at Place) (changes []string, err error) {
+	if wanted != nil {
+		f, found := h.firmwareFor(*wanted, at)
 		if !found {
 			return nil, errors.New(wanted.lack())
 		}
@@ -58,10 +58,23 @@ func (h Host) adapt(d *libvirtxml.Domain, variables int) (changes []string, err 
 }
 
 func (f Firmware) lack() string {
+	if !firmware.MatchString(f.Code) {
+		return fmt.Sprintf("the firmware %s is outside of the usual folders, and the hypervisor has no equal build for its UEFI variables", f.Code)
+	}
 	return fmt.Sprintf("the hypervisor has neither the firmware %s nor an equal build for its UEFI variables", f.Code)
 }
 
+func (f Firmware) remedy() string {
+	if !firmware.MatchString(f.Code) {
+		return "copy that file to it from the source, and add " + codeElement + " to allow in its place"
+	}
+	return "copy that file to it from the source"
+}
+
 func (f Firmware) replacedBy(other Firmware) string {
+	if !firmware.MatchString(f.Code) {
+		return fmt.Sprintf("%s is outside of the usual folders, so its firmware is %s", f.Code, other.Code)
+	}
 	return fmt.Sprintf("the hypervisor has no %s, so its firmware is %s", f.Code, other.Code)
 }
 
@@ -78,7 +91,7 @@ func isMissing(path string) bool {
 func readFiles(d *libvirtxml.Domain) map[string]string {
 	files := map[string]string{"os/kernel": d.OS.Kernel, "os/initrd": d.OS.Initrd, "os/dtb": d.OS.DTB}
 	if l := d.OS.Loader; l != nil && !firmware.MatchString(l.Path) {
-		files["os/loader"] = l.Path
+		files[codeElement] = l.Path
 	}
 	for _, shared := range d.Devices.Filesystems {
 		if s := shared.Source; s != nil && s.Mount != nil && (files["devices/filesystem"] == "" || isMissing(s.Mount.Dir)) {

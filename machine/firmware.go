@@ -34,12 +34,18 @@ func firmwareOf(d *libvirtxml.Domain, variables int) *Firmware {
 	return f
 }
 
-// firmwareFor returns the same firmware if the host has its files, or else an equal build.
-func (h Host) firmwareFor(f Firmware) (_ Firmware, found bool) {
-	has := func(path string) bool {
-		return h.Resources == nil || !firmware.MatchString(path) || slices.Contains(h.FirmwareFiles, path) // see Needs.Files
+// The elements that name the files of a Firmware.
+const codeElement, templateElement = "os/loader", "os/nvram/@template"
+
+// firmwareFor returns the same firmware if the host has its files and a place may use them, or else an equal build.
+func (h Host) firmwareFor(f Firmware, at Place) (_ Firmware, found bool) {
+	has := func(element, path string) bool {
+		if !firmware.MatchString(path) { // it could be any file of the host
+			return slices.Contains(at.Allow, element) // see Needs.Files
+		}
+		return h.Resources == nil || slices.Contains(h.FirmwareFiles, path)
 	}
-	if has(f.Code) && (f.Template == "" || has(f.Template)) {
+	if has(codeElement, f.Code) && (f.Template == "" || has(templateElement, f.Template)) {
 		return f, true
 	}
 	i := slices.IndexFunc(h.Firmware, func(o Firmware) bool {
@@ -53,6 +59,12 @@ func (h Host) firmwareFor(f Firmware) (_ Firmware, found bool) {
 
 // use puts the firmware into a definition.
 func (f Firmware) use(d *libvirtxml.Domain) {
+	if d.OS.Loader == nil { // its path was not allowed
+		d.OS.Loader = &libvirtxml.DomainLoader{Type: "pflash", Readonly: "yes"}
+	}
+	if f.Secure {
+		d.OS.Loader.Secure = "yes"
+	}
 	d.OS.Firmware, d.OS.FirmwareInfo, d.OS.Loader.Path = "", nil, f.Code // libvirt 9.0 rejects both together
 	if v := d.OS.NVRam; v != nil {
 		v.Template = f.Template

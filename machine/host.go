@@ -74,7 +74,10 @@ func NeedsOf(definition string, stored func(disk string) bool, variables int) (*
 
 // removed returns the elements of the definition that a place does not allow.
 func (n Needs) removed(at Place) []string {
-	return only(n.Unlisted, func(name string) bool { return !slices.Contains(at.Allow, name) })
+	return only(n.Unlisted, func(name string) bool {
+		replaced := n.Firmware != nil && (name == codeElement || name == templateElement) // see firmwareFor
+		return !replaced && !slices.Contains(at.Allow, name)
+	})
 }
 
 // Warnings returns the parts of the machine that it will lack at a place of the host, or that are replaced there.
@@ -93,7 +96,7 @@ func (h Host) Warnings(n Needs, at Place) (all []string) {
 		all = append(all, "the state of its TPM is not stored: keep the recovery keys of encrypted disks at hand")
 	}
 	if n.Firmware != nil {
-		if f, found := h.firmwareFor(*n.Firmware); found && f.Code != n.Firmware.Code {
+		if f, found := h.firmwareFor(*n.Firmware, at); found && f.Code != n.Firmware.Code {
 			all = append(all, n.Firmware.replacedBy(f))
 		}
 	}
@@ -247,8 +250,8 @@ func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
 	lost := only(n.removed(at), essential.MatchString)
 	add(len(lost) > 0, false, "the machine may not work without "+words.And(lost), "remove that from the machine, or add it to allow in its place")
 	if f := n.Firmware; f != nil {
-		_, found := h.firmwareFor(*f)
-		add(!found, true, f.lack(), "copy that file to it from the source")
+		_, found := h.firmwareFor(*f, at)
+		add(!found, true, f.lack(), f.remedy())
 	}
 	for _, r := range h.lacking(n, at) {
 		add(r.remedy(at) != "", false, r.lack(), r.remedy(at))

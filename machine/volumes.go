@@ -32,24 +32,70 @@ func Prepare(h *Hypervisor, s *Stored, at Place, home Home, prefix, socket strin
 	if len(socket) > longestSocket {
 		return p, fmt.Errorf("found the socket %s, expected at most %d characters: use a shorter data folder", socket, longestSocket)
 	}
-	d, _, err := portable(s.Definition, at, s.has)
-	if err != nil {
-		return p, err
-	}
-	if namesFile(s.Variables) {
-		return p, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
-	}
-	p.AtHome = home.complete(d, at)
-	var host Host
-	host.inspectResources(h)
-	if p.Changes, err = host.adapt(d, len(s.Variables)); err != nil {
+	if p, err = adapted(h, s, at, home); err != nil {
 		return p, err
 	}
 	if err := DeleteVolumes(h, at.Pool, prefix); err != nil {
 		return p, err
 	}
-	p.Definition = d
-	return p, createVolumes(h, s, d, at.Pool, prefix, socket)
+	return p, createVolumes(h, s, p.Definition, at.Pool, prefix, socket)
+}
+
+// adapted returns the result of Prepare without its volumes.
+func adapted(h *Hypervisor, s *Stored, at Place, home Home) (p Prepared, err error) {
+	stored, err := parseDefinition(s.Definition)
+	if err != nil {
+		return p, err
+	}
+	if p.Definition, _, err = portable(s.Definition, at, s.has); err != nil {
+		return p, err
+	}
+	if namesFile(s.Variables) {
+		return p, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
+	}
+	p.AtHome = home.complete(p.Definition, at)
+	var host Host
+	host.inspectResources(h)
+	p.Changes, err = host.adapt(p.Definition, firmwareOf(stored, len(s.Variables)), at)
+	return p, err
+}
+
+// Validate returns an error if libvirt rejects the definition that Prepare would make without a Home. It defines that under
+// another name for a moment, and creates no volumes.
+func Validate(h *Hypervisor, s *Stored, at Place, name, socket string) error {
+	p, err := adapted(h, s, at, Home{})
+	if err != nil {
+		return err
+	}
+	d, absent := p.Definition, filepath.Join(filepath.Dir(socket), name)
+	for i, disk := range d.Devices.Disks {
+		if s.has(disk.Target.Dev) {
+			attach(&d.Devices.Disks[i], absent+"."+disk.Target.Dev+diskSuffix, socket)
+		}
+	}
+	if s.Variables != nil {
+		d.OS.NVRam = cmp.Or(d.OS.NVRam, new(libvirtxml.DomainNVRam))
+		d.OS.NVRam.NVRam = absent + variablesSuffix
+	}
+	Rename(d, name, "")
+	d.Metadata = nil
+	if err := undefine(h, name); err != nil { // a crash may have left it
+		return err
+	}
+	if err := h.Define(d); err != nil {
+		return fmt.Errorf("libvirt rejects its definition: %w", err)
+	}
+	return undefine(h, name)
+}
+
+func undefine(h *Hypervisor, name string) error {
+	m, err := h.Machine(name)
+	if errors.Is(err, ErrUnknown) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return m.Undefine()
 }
 
 func (s *Stored) has(disk string) bool { return s.Disks[disk] != nil }

@@ -55,6 +55,7 @@ func TestForeignDefinitions(t *testing.T) {
 	}{
 		{"fedora-small-uefi", small, false, []string{"neither the firmware /usr/share/edk2/ovmf/OVMF_CODE.fd nor an equal build"}},
 		{"ovirt", large, true, []string{"devices/lease", "its firmware is", "no nwfilter vdsm-no-mac-spoofing"}},
+		{"firmware-in-opt", large, true, []string{"/opt/firmware/CODE.fd is outside of the usual folders, so its firmware is"}},
 		{"virt-manager-bios", "", true, nil},
 		{"virt-manager-windows", large, true, []string{"its firmware is /usr/share/OVMF/OVMF_CODE_4M.", "state of its TPM", "no swtpm"}},
 		{"virt-install-cloud-init", large, true, nil},
@@ -63,7 +64,7 @@ func TestForeignDefinitions(t *testing.T) {
 		{"openstack-ceph", "", true, []string{"written in clear text", "no hugepages", "no openvswitch"}},
 		{"opennebula", "", true, []string{"qemu:commandline"}},
 		{"opennebula-suse", large, true, []string{"its firmware is"}},
-	}[:tier.Size(2, 10)] {
+	}[:tier.Size(3, 11)] {
 		t.Run(tc.name, func(t *testing.T) {
 			text, err := os.ReadFile("testdata/definitions/" + tc.name + ".xml")
 			must(t, err)
@@ -120,6 +121,9 @@ func (f foreign) dryRun() (text string, vital bool) {
 	lines := host.Warnings(*needs, f.place)
 	for _, o := range host.Obstacles(f.name, *needs, f.place) {
 		lines, vital = append(lines, o.String()), vital || o.Vital()
+	}
+	if err := machine.Validate(f.h, f.stored, f.place, f.name+".check", f.socket); err != nil {
+		lines, vital = append(lines, err.Error()), true
 	}
 	return strings.Join(lines, "\n"), vital
 }
