@@ -145,18 +145,19 @@ func MkdirAll(path string, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// Rename gives an entry another name in its folder. It renames a link, and not its target.
+// Rename moves an entry within its file system. It renames a link, and not its target.
 func Rename(from, to string) error {
-	if filepath.Dir(from) != filepath.Dir(to) {
-		return &os.LinkError{Op: "rename", Old: from, New: to, Err: unix.EXDEV}
-	}
-	folder, err := OpenFolder(filepath.Dir(from))
+	source, err := OpenFolder(filepath.Dir(from))
 	if err != nil {
 		return err
 	}
-	defer folder.Close()
-	fd := int(folder.Fd())
-	if err := unix.Renameat(fd, filepath.Base(from), fd, filepath.Base(to)); err != nil {
+	defer source.Close()
+	target, err := OpenFolder(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	if err := unix.Renameat(int(source.Fd()), filepath.Base(from), int(target.Fd()), filepath.Base(to)); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
 	return nil

@@ -1,0 +1,53 @@
+package safepath
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// Mount is a line of mountinfo: see proc_pid_mountinfo(5).
+type Mount struct {
+	Device string // major:minor
+	Root   string // the folder of the file system that is shown
+	Point  string // where it is shown
+}
+
+// Mounts returns those of this process. A later mount covers an earlier one with the same Point.
+func Mounts() (all []Mount, _ error) {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+	for line := range strings.Lines(string(table)) {
+		if f := strings.Split(line, " "); len(f) > 4 {
+			all = append(all, Mount{f[2], unescape(f[3]), unescape(f[4])})
+		}
+	}
+	return all, err
+}
+
+// Attached returns the mount points that would stay with a folder if it was renamed: those inside of it, and those elsewhere
+// that show it or a part of it. The path must have no links.
+func Attached(all []Mount, path string) (inside, showing []string) {
+	var holder Mount
+	for _, m := range all {
+		if within(path, m.Point) && len(m.Point) >= len(holder.Point) {
+			holder = m
+		}
+	}
+	own := filepath.Join(holder.Root, strings.TrimPrefix(path, holder.Point))
+	for _, m := range all {
+		switch {
+		case m.Point == path:
+		case within(m.Point, path):
+			inside = append(inside, m.Point)
+		case m != holder && m.Device == holder.Device && within(m.Root, own):
+			showing = append(showing, m.Point)
+		}
+	}
+	return inside, showing
+}
+
+// within reports whether a clean path is a folder, or is below it.
+func within(path, folder string) bool {
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(folder, "/")+"/")
+}
