@@ -21,7 +21,8 @@ type Replicator interface {
 	RunNow(ctx context.Context, dataset, target string) (uint64, error)
 	RunResult(ctx context.Context, dataset, target string, order uint64) (replication.RunResult, error)
 	Restored(ctx context.Context, c replication.Choice, site string, since time.Time) (uint64, error)
-	Choose(ctx context.Context, datasets []string, site string, at, asOf time.Time) ([]replication.Choice, error)
+	AcceptRestored(ctx context.Context, dataset, target string) (uint64, error)
+	Choose(ctx context.Context, datasets []string, site string, at, asOf time.Time, damaged ...replication.Choice) ([]replication.Choice, error)
 }
 
 // datasets is the resource of all copies of objects and files. Their direction follows the services.

@@ -40,6 +40,12 @@ func (a attributes) equal(b attributes) bool {
 		slices.EqualFunc(a.extended, b.extended, xattr.equal)
 }
 
+// without returns the attributes without the extended ones of some names.
+func (a attributes) without(names []string) attributes {
+	a.extended = slices.DeleteFunc(slices.Clone(a.extended), func(x xattr) bool { return slices.Contains(names, string(x.Name)) })
+	return a
+}
+
 // describe returns all properties of a file but its path and content.
 func (h handle) describe() (file, error) {
 	info, err := h.Stat()

@@ -118,7 +118,9 @@ func TestChangesOfEachPoint(t *testing.T) {
 		points = slices.Insert(points, 0, b.guardedBackup(r))
 	}
 	got, err := r.Changes(t.Context(), points)
-	want := []*Change{{points[1].ShownTime(), 1, 4, 5, 18}, {points[2].ShownTime(), 0, 3, 0, 12}, nil}
+	want := []*Change{
+		{Good: points[1].ShownTime(), Files: 1, OfFiles: 4, Bytes: 5, OfBytes: 18}, {Good: points[2].ShownTime(), OfFiles: 3, OfBytes: 12}, nil,
+	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Error(err, diff)
 	}
@@ -179,7 +181,7 @@ func TestRetentionOfSuspectAndMisdatedPoints(t *testing.T) {
 		}
 		slices.SortFunc(points, func(a, b Point) int { return b.Time.Compare(a.Time) })
 		var got []uint64
-		for _, p := range tc.keep.expired(points, nil) {
+		for _, p := range tc.keep.expired(points, nil, time.Time{}) {
 			got = append(got, p.Serial)
 		}
 		slices.Sort(got)

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
+	"github.com/kopia/kopia/repo/format"
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot"
 
@@ -42,6 +42,8 @@ type Options struct {
 	Clock  Clock
 	// Held reports whether Expire must keep a recovery point. It may be nil.
 	Held func(Point) bool
+	// Damaged reports whether a recovery point can't be restored, so that it must displace no other. It may be nil.
+	Damaged func(Point) bool
 	// Restores are times before which Expire keeps the recovery points that it would keep without the later points.
 	Restores []time.Time
 }
@@ -49,7 +51,7 @@ type Options struct {
 // Errors that callers distinguish.
 var (
 	ErrNone = errors.New("there are no recovery points")
-	ErrKey  = errors.New("the recovery points were encrypted with another key")
+	ErrKey  = errors.New("this key does not fit: the recovery points were encrypted with another key")
 	// ErrNotFreed is the error of Expire after it has deleted the recovery points. It lasts until a later attempt succeeds.
 	ErrNotFreed = errors.New("the space of expired recovery points is not freed")
 )
@@ -75,11 +77,56 @@ func Open(ctx context.Context, o Options) (*Repository, error) {
 }
 
 // open skips damaged parts of the index if partly is true.
-func open(ctx context.Context, o Options, partly bool) (*Repository, error) {
+func open(ctx context.Context, o Options, partly bool) (r *Repository, err error) {
 	if partly {
 		_ = os.Setenv("KOPIA_UPGRADE_LOCK_ENABLED", "true") // kopia requires it for PermissiveCacheLoading
 	}
-	s := &storage{store: o.Store, prefix: o.Prefix}
+	err = withFormat(o, func(s *storage) (err error) {
+		r, err = openIn(ctx, s, o, partly)
+		return err
+	})
+	return r, err
+}
+
+// withFormat calls use again with the copy of the format if it fails. An altered format looks like another key.
+func withFormat(o Options, use func(*storage) error) error {
+	err := use(&storage{store: o.Store, prefix: o.Prefix})
+	if err == nil || errors.Is(err, ErrNone) || !errors.Is(damaged(err), ErrDamaged) {
+		return err
+	}
+	copied := &storage{store: o.Store, prefix: o.Prefix}
+	copied.formatDamaged.Store(true)
+	if use(copied) == nil {
+		return nil
+	}
+	return err
+}
+
+// CheckKey returns ErrKey if the repository has another key. It is nil if there is no repository.
+func CheckKey(ctx context.Context, o Options) error {
+	err := withFormat(o, func(s *storage) error {
+		_, err := format.NewManager(ctx, s, "", -1, o.Key.password(), time.Now)
+		return s.explainOpen(err, o.Key)
+	})
+	if errors.Is(err, ErrNone) {
+		return nil
+	}
+	return err
+}
+
+func (s *storage) explainOpen(err error, key Key) error {
+	switch {
+	case errors.Is(err, blob.ErrBlobNotFound):
+		return fmt.Errorf("%s: %w", s.DisplayName(), ErrNone)
+	case errors.Is(err, repo.ErrInvalidPassword):
+		return fmt.Errorf("%s: %w than %s", s.DisplayName(), ErrKey, key.Fingerprint())
+	case err != nil:
+		return fmt.Errorf("%s: open the recovery points: %w", s.DisplayName(), err)
+	}
+	return nil
+}
+
+func openIn(ctx context.Context, s *storage, o Options, partly bool) (*Repository, error) {
 	file, err := writeConfig(o.Folder, partly)
 	if err != nil {
 		return nil, err
@@ -94,13 +141,8 @@ func open(ctx context.Context, o Options, partly bool) (*Repository, error) {
 	if o.Folder == "" { // the cause is not the cache
 		err = damaged(err)
 	}
-	switch {
-	case errors.Is(err, blob.ErrBlobNotFound):
-		return nil, fmt.Errorf("%s: %w", s.DisplayName(), ErrNone)
-	case errors.Is(err, repo.ErrInvalidPassword):
-		return nil, fmt.Errorf("%s: %w than %s", s.DisplayName(), ErrKey, o.Key.Fingerprint())
-	case err != nil:
-		return nil, fmt.Errorf("%s: open the recovery points: %w", s.DisplayName(), err)
+	if err != nil {
+		return nil, s.explainOpen(err, o.Key)
 	}
 	return &Repository{options: o, storage: s, kopia: opened.(repo.DirectRepository)}, nil
 }
@@ -113,9 +155,9 @@ func Create(ctx context.Context, o Options) (*Repository, error) {
 	}
 	s := &storage{store: o.Store, prefix: o.Prefix}
 	// It takes half of the time of kopia's default, and a random key needs no expensive derivation.
-	format := &repo.NewRepositoryOptions{FormatBlockKeyDerivationAlgorithm: "pbkdf2-sha256-600000"}
-	format.BlockFormat.Hash = "BLAKE2B-256-128" // see Repository.hash
-	if err := repo.Initialize(ctx, s, format, o.Key.password()); err != nil {
+	settings := &repo.NewRepositoryOptions{FormatBlockKeyDerivationAlgorithm: "pbkdf2-sha256-600000"}
+	settings.BlockFormat.Hash = "BLAKE2B-256-128" // see Repository.hash
+	if err := repo.Initialize(ctx, s, settings, o.Key.password()); err != nil {
 		return nil, fmt.Errorf("%s: make a repository: %w", s.DisplayName(), err)
 	}
 	return Open(ctx, o)
@@ -184,6 +226,8 @@ type Point struct {
 	End   time.Time `json:"end"`
 	Files int64     `json:"files"`
 	Size  int64     `json:"size_bytes"`
+	// Damage says why it can't be restored completely; empty if that is not known. See Verification.
+	Damage string `json:"damage,omitempty"`
 	note
 
 	manifest *snapshot.Manifest
@@ -212,12 +256,16 @@ type note struct {
 	Method string `json:"method,omitempty"`
 	// Version is the major version of the server of a base backup.
 	Version string `json:"version,omitempty"`
+	// Server identifies the server of a base backup, if Position does not.
+	Server string `json:"server,omitempty"`
 	// Owners are the first owners of the files, as user:group in numbers.
 	Owners []string `json:"owners,omitempty"`
 	// Holes is the part of the size of large files that used no space at the source.
 	Holes int64 `json:"hole_bytes,omitempty"`
 	// Inexact is the reason why a base backup may not have all tables exactly; empty if it does.
 	Inexact string `json:"inexact,omitempty"`
+	// ServerNeeds is the setting without which no server can load a dump, such as "innodb_page_size = 32768"; mostly empty.
+	ServerNeeds string `json:"server_needs,omitempty"`
 	// Serial grows with each recovery point, also if a clock is wrong.
 	Serial uint64 `json:"serial,omitempty"`
 	// Suspect is the change that exceeded Source.MaxChange; nil for a good recovery point.
@@ -237,6 +285,14 @@ type LogNote struct {
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
 
+// DamageText returns Damage with the name of the recovery point, or "".
+func (p Point) DamageText() string {
+	if p.Damage == "" {
+		return ""
+	}
+	return "the " + p.name() + " is damaged (" + p.Damage + ")"
+}
+
 // Consistent reports whether no file changed while it was read, and no copy was half done.
 func (p Point) Consistent() bool { return len(p.Changed) == 0 && p.Overlap == "" }
 
@@ -254,7 +310,10 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: list the recovery points: %w", r.storage.DisplayName(), damaged(err))
 	}
-	var points []Point
+	return r.pointsOf(all)
+}
+
+func (r *Repository) pointsOf(all []*snapshot.Manifest) (points []Point, _ error) {
 	for _, m := range all {
 		if m.IncompleteReason != "" {
 			continue
@@ -275,21 +334,30 @@ func (r *Repository) Points(ctx context.Context) ([]Point, error) {
 }
 
 // ReadablePoints returns the recovery points that can be listed, and passes the damage to skipDamaged if there may be others.
-// If skipDamaged is nil, damage is an error. A process that also owns repositories must pass nil: it would delete the data
-// of the skipped recovery points.
+// skipDamaged may be nil. The owner must use Points: it would delete the data of the skipped recovery points.
 func (r *Repository) ReadablePoints(ctx context.Context, skipDamaged func(error)) ([]Point, error) {
 	damage := r.damage
 	points, err := r.Points(ctx)
-	if skipDamaged == nil {
-		return points, cmp.Or(err, damage)
-	}
 	if errors.Is(err, ErrDamaged) {
+		var all []*snapshot.Manifest
 		damage = err
-		_ = os.Setenv("KOPIA_IGNORE_MALFORMED_MANIFEST_CONTENTS", "true")
-		points, err = r.Points(ctx)
+		if all, err = r.intactManifests(ctx); err == nil {
+			points, err = r.pointsOf(all)
+		}
 	}
-	if err == nil && damage != nil {
+	if err == nil && damage != nil && skipDamaged != nil {
 		skipDamaged(damage)
+	}
+	return points, err
+}
+
+// markedPoints is Points with Options.Damaged.
+func (r *Repository) markedPoints(ctx context.Context) ([]Point, error) {
+	points, err := r.Points(ctx)
+	for i, p := range points {
+		if r.options.Damaged != nil && r.options.Damaged(p) {
+			points[i].Damage = ErrDamaged.Error()
+		}
 	}
 	return points, err
 }
@@ -341,7 +409,8 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		}
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
-		p.Method, p.Version, p.Inexact = from.Method, from.Version, from.Inexact
+		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
+		p.ServerNeeds = from.ServerNeeds
 		p.Overlap = overlap
 		p.Owners, p.Holes = files.needs.result()
 		if files.machine != nil {
@@ -394,7 +463,7 @@ var safety = maintenance.SafetyFull
 // has gaps that begin at the given times. It deletes nothing while the clock is not trusted. Points that are dated ahead of
 // the clock stay, and do not count: they would displace the latest points.
 func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Time) error {
-	points, err := r.Points(ctx)
+	points, err := r.markedPoints(ctx)
 	if err != nil {
 		return err
 	}
@@ -408,7 +477,7 @@ func (r *Repository) Expire(ctx context.Context, keep Retention, gaps ...time.Ti
 		if err != nil {
 			return err
 		}
-		expired := keep.expiredDespite(points, gaps, r.options.Restores)
+		expired := keep.expiredDespite(points, gaps, r.options.Restores, now)
 		if r.options.Held != nil {
 			expired = slices.DeleteFunc(expired, r.options.Held)
 		}

@@ -26,6 +26,8 @@ type Change struct {
 	OfFiles int64     `json:"of_files,omitempty"`
 	Bytes   int64     `json:"bytes"`
 	OfBytes int64     `json:"of_bytes"`
+	// Replaced reports that the base backup is of another server.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // Fewer files and bytes than these change in the normal life of a small source, whatever their share is.
@@ -46,8 +48,11 @@ func Latest(points []Point) int {
 	return latest
 }
 
-func withoutSuspect(points []Point) []Point {
-	return slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Suspect != nil })
+// good reports whether a recovery point is neither suspect nor damaged.
+func (p Point) good() bool { return p.Suspect == nil && p.Damage == "" }
+
+func onlyGood(points []Point) []Point {
+	return slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return !p.good() })
 }
 
 // follow numbers a new recovery point, and marks it as suspect if it has changed too much. It is compared with the latest
@@ -56,7 +61,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	if p.Serial = 1; len(earlier) > 0 {
 		p.Serial += earlier[Latest(earlier)].Serial
 	}
-	earlier = withoutSuspect(earlier)
+	earlier = onlyGood(earlier)
 	if from.MaxChange == nil || len(earlier) == 0 {
 		return nil
 	}
@@ -71,7 +76,9 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	exceeds := func(some, all, few int64) bool {
 		return (some >= few || c.emptied) && float64(some) > *from.MaxChange*float64(all)
 	}
-	if *from.MaxChange < 1 && (exceeds(c.Files, c.OfFiles, fewFiles) || exceeds(c.Bytes, c.OfBytes, fewBytes)) {
+	tooMuch := *from.MaxChange < 1 && (exceeds(c.Files, c.OfFiles, fewFiles) || exceeds(c.Bytes, c.OfBytes, fewBytes))
+	c.Replaced = from.Replaces != nil && from.Replaces(good)
+	if tooMuch || c.Replaced {
 		p.Suspect = new(c.Change)
 	}
 	return nil

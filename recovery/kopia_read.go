@@ -11,15 +11,11 @@ import (
 	"iter"
 	"math"
 	"slices"
-	"strings"
-	"sync"
 	"sync/atomic"
 
-	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/repo/object"
-	"github.com/kopia/kopia/snapshot"
 	"golang.org/x/crypto/blake2b"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -64,9 +60,6 @@ type pointReader struct {
 	waiting []block
 	bytes   int64 // of those files
 	most    int64 // limit of bytes, which only a single file exceeds
-
-	mu   sync.Mutex // guards lost
-	lost []object.ID
 }
 
 // openFile is a file of which some blocks are not read yet.
@@ -76,14 +69,13 @@ type openFile struct {
 	damaged atomic.Bool
 }
 
-// readPoint passes a file or folder of a recovery point to a receiver, after the folders that lead to it. It returns the
-// damaged objects.
-func (r *Repository) readPoint(ctx context.Context, p Point, prefix string, out receiver) (lost []object.ID, err error) {
+// readPoint passes a file or folder of a recovery point to a receiver, after the folders that lead to it.
+func (r *Repository) readPoint(ctx context.Context, p Point, prefix string, out receiver) error {
 	return r.readInPortions(ctx, p, prefix, out, math.MaxInt64)
 }
 
 // readInPortions is readPoint with a limit for the size of the files that are incomplete at the same time.
-func (r *Repository) readInPortions(ctx context.Context, p Point, prefix string, out receiver, most int64) (lost []object.ID, err error) {
+func (r *Repository) readInPortions(ctx context.Context, p Point, prefix string, out receiver, most int64) (err error) {
 	reader := &pointReader{Repository: r, out: out, prefix: prefix, most: most}
 	if err = reader.walk(ctx, p.top()); err == nil {
 		err = reader.flush(ctx)
@@ -96,14 +88,7 @@ func (r *Repository) readInPortions(ctx context.Context, p Point, prefix string,
 		}
 		err = fmt.Errorf("%s: %w", p.name(), err)
 	}
-	return reader.lost, err
-}
-
-// lose notes a damaged object of a file.
-func (r *pointReader) lose(id object.ID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.lost = append(r.lost, id)
+	return err
 }
 
 func (r *pointReader) walk(ctx context.Context, f file) (err error) {
@@ -116,7 +101,6 @@ func (r *pointReader) walk(ctx context.Context, f file) (err error) {
 		err = r.pass(ctx, f)
 	}
 	if errors.Is(err, ErrDamaged) {
-		r.lose(f.id)
 		r.out.lose(f)
 		return nil
 	}
@@ -180,7 +164,6 @@ func (r *pointReader) flush(ctx context.Context) error {
 		f := r.files[b.file]
 		if damage != nil {
 			f.damaged.Store(true)
-			r.lose(b.id)
 		} else {
 			f.write(b.offset, data)
 		}
@@ -386,97 +369,6 @@ type buffer struct{ *bytes.Buffer }
 
 func (b buffer) Length() int { return b.Len() }
 
-// forget removes damaged objects from the index, so that the next backup of all files stores them again.
-func (r *Repository) forget(ctx context.Context, ids []object.ID) error {
-	return r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		for _, id := range ids {
-			for _, one := range r.ownContents(ctx, id) {
-				if err := w.ContentManager().DeleteContent(ctx, one); err != nil && !errors.Is(err, content.ErrContentNotFound) {
-					return fmt.Errorf("remove damaged blocks from the index: %w", err)
-				}
-			}
-		}
-		return nil
-	})
-}
-
-// ownContents returns the content of a block, or the contents of the list of a longer object. A long list has parts too.
-func (r *Repository) ownContents(ctx context.Context, id object.ID) []content.ID {
-	list, is := id.IndexObjectID()
-	if !is {
-		one, _, _ := id.ContentID()
-		return []content.ID{one}
-	}
-	all := r.ownContents(ctx, list)
-	parts, _ := r.parts(ctx, list, 0) // they may be lost too
-	for _, p := range parts {
-		all = append(all, r.ownContents(ctx, p.Object)...)
-	}
-	return all
-}
-
-// Verify reads all data of a recovery point from the target. If some is damaged, it returns ErrDamaged with the names of
-// the files, and the next backup of all files stores the damaged blocks again.
-func (r *Repository) Verify(ctx context.Context, p Point, progress Progress) error {
-	progress.Found(p.Files, p.Size)
-	o := r.options
-	o.Folder = "" // the cache may have data that is lost at the target
-	fresh, err := Open(ctx, o)
-	if err != nil {
-		return err
-	}
-	defer fresh.Close()
-	v := &verification{progress: progress}
-	lost, err := fresh.readPoint(ctx, p, ".", v)
-	if err != nil {
-		return err
-	}
-	if len(lost) > 0 {
-		return cmp.Or(r.forget(ctx, lost), fmt.Errorf("%w: %s", ErrDamaged, strings.Join(v.damaged, ", ")))
-	}
-	return r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
-		p.Verified = true
-		p.describe()
-		return snapshot.UpdateSnapshot(ctx, w, p.manifest)
-	})
-}
-
-// verification counts the files of a recovery point, and notes the damaged files.
-type verification struct {
-	progress Progress
-	mu       sync.Mutex
-	damaged  []string
-}
-
-func (v *verification) enter(file) bool { return true }
-
-func (v *verification) start(f file, _ layout) sink {
-	if !f.mode.IsRegular() {
-		return nil
-	}
-	return verifiedFile{v, f.path}
-}
-
-func (v *verification) lose(f file) { verifiedFile{v, f.path}.finish(true) }
-
-type verifiedFile struct {
-	*verification
-	path string
-}
-
-func (f verifiedFile) write(_ int64, data []byte) { f.progress.Done(0, int64(len(data))) }
-func (f verifiedFile) skip(zeros int64)           { f.progress.Done(0, zeros) }
-func (f verifiedFile) discard()                   {}
-
-func (f verifiedFile) finish(damaged bool) {
-	f.progress.Done(1, 0)
-	if damaged {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.damaged = append(f.damaged, f.path)
-	}
-}
-
 // CopyFile writes a file at the top of a recovery point to out, in its order. It reads ahead. For disks, see OpenMachine.
 func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.Writer) (err error) {
 	defer func() {
@@ -492,7 +384,7 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 	if err != nil {
 		return err
 	}
-	var reads []Read
+	var reads []Read[[]byte]
 	for _, b := range blocks {
 		reads = append(reads, func(ctx context.Context) ([]byte, error) { return r.content(ctx, b.id) })
 	}
@@ -508,17 +400,17 @@ func (r *Repository) CopyFile(ctx context.Context, p Point, name string, out io.
 }
 
 // Read reads a part of some data from a store.
-type Read func(context.Context) ([]byte, error)
+type Read[T any] func(context.Context) (T, error)
 
 // ReadAhead returns the results of the reads in their order, up to the first error. It runs several reads at the same time.
-func ReadAhead(ctx context.Context, reads iter.Seq[Read]) iter.Seq2[[]byte, error] {
+func ReadAhead[T any](ctx context.Context, reads iter.Seq[Read[T]]) iter.Seq2[T, error] {
 	const ahead = 8
 	type result struct {
-		data []byte
+		data T
 		err  error
 		done chan struct{}
 	}
-	return func(yield func([]byte, error) bool) {
+	return func(yield func(T, error) bool) {
 		var running supervise.WaitGroup
 		defer running.Wait()
 		ctx, cancel := context.WithCancel(ctx)

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/md5"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
@@ -29,6 +29,8 @@ type storage struct {
 	store  store.Store
 	prefix string
 	sent   atomic.Int64 // bytes
+	// formatDamaged reports that formatCopy is read instead of the original.
+	formatDamaged atomic.Bool
 
 	mu     sync.Mutex
 	lists  map[blob.ID][]byte // packs with the lists of folders, if kopia has no cache for them
@@ -102,6 +104,9 @@ func (s *storage) read(ctx context.Context, id blob.ID, offset, length int64, ou
 	if id == format.KopiaRepositoryBlobID {
 		return s.readFormat(ctx, out)
 	}
+	if id == format.KopiaBlobCfgBlobID { // it has only kopia's own locks, so its damage must not keep anything from being read
+		return blob.ErrBlobNotFound
+	}
 	if length > 0 && strings.HasPrefix(string(id), listPrefix) && !s.evicted(id) {
 		return s.readList(ctx, id, offset, length, out)
 	}
@@ -125,6 +130,9 @@ func (s *storage) read(ctx context.Context, id blob.ID, offset, length int64, ou
 
 // objectName matches the settings, the packs and the parts of the index. Manifests are in packs.
 var objectName = regexp.MustCompile(`^(kopia\.(repository(\.copy)?|blobcfg|maintenance)|[pq][0-9a-f]{32}[-0-9a-z]*|x[a-z][0-9]+(_[-_0-9a-z]+)?)$`)
+
+// sessionName matches the marks of running backups.
+var sessionName = regexp.MustCompile(`^s[0-9a-f]{16}[-0-9a-z]*$`)
 
 // IsObject reports whether a key, without the prefix of a repository, names an object that the repository needs.
 func IsObject(name string) bool { return objectName.MatchString(name) }
@@ -156,9 +164,10 @@ const formatCopy = format.KopiaRepositoryBlobID + ".copy"
 // delete all existing data.
 func (s *storage) readFormat(ctx context.Context, out blob.OutputBuffer) error {
 	text, err := s.readAll(ctx, format.KopiaRepositoryBlobID)
-	if errors.Is(err, store.ErrNotFound) || err == nil && !json.Valid(text) {
+	if errors.Is(err, store.ErrNotFound) || s.formatDamaged.Load() {
 		if copied, copyErr := s.readAll(ctx, formatCopy); copyErr == nil {
 			text, err = copied, nil
+			s.formatDamaged.Store(true)
 		}
 	}
 	if err == nil {
@@ -233,6 +242,8 @@ func translate(err error) error {
 		return nil
 	case errors.Is(err, store.ErrNotFound):
 		return fmt.Errorf("%w: %w", blob.ErrBlobNotFound, err)
+	case errors.Is(err, syscall.EIO): // a bad sector is damage
+		return err
 	}
 	return fmt.Errorf("%w %w", errStore, err)
 }
@@ -247,7 +258,11 @@ func (s *storage) ListBlobs(ctx context.Context, prefix blob.ID, found func(blob
 		if err != nil {
 			return sweepOf(ctx, prefix).note(translate(err))
 		}
-		if err := found(blob.Metadata{BlobID: blob.ID(strings.TrimPrefix(o.Key, s.prefix)), Length: o.Size, Timestamp: o.Modified}); err != nil {
+		name := strings.TrimPrefix(o.Key, s.prefix)
+		if !IsObject(name) && !sessionName.MatchString(name) { // kopia would read or delete a foreign object
+			continue
+		}
+		if err := found(blob.Metadata{BlobID: blob.ID(name), Length: o.Size, Timestamp: o.Modified}); err != nil {
 			return err
 		}
 	}

@@ -217,7 +217,7 @@ func TestRetention(t *testing.T) {
 		for _, i := range tc.want {
 			want = append(want, tc.points[i])
 		}
-		if diff := cmp.Diff(want, tc.keep.expired(tc.points, tc.gaps), cmp.AllowUnexported(Point{}), cmp.Comparer(func(a, b Point) bool { return a.Time.Equal(b.Time) })); diff != "" {
+		if diff := cmp.Diff(want, tc.keep.expired(tc.points, tc.gaps, inconsistent.End), cmp.AllowUnexported(Point{}), cmp.Comparer(func(a, b Point) bool { return a.Time.Equal(b.Time) })); diff != "" {
 			t.Errorf("%+v (-want +got):\n%s", tc.keep, diff)
 		}
 	}
@@ -235,7 +235,7 @@ func TestDamageThatStopsMaintenance(t *testing.T) {
 	b.put("a", random(1, 100_000))
 	p := b.backup(b.open(), false)
 	check(t, os.Remove(b.packs()[0]))
-	if err := b.open().Verify(t.Context(), p, &counts{}); !errors.Is(err, ErrDamaged) {
+	if err := verify(t, b.open(), p); !errors.Is(err, ErrDamaged) {
 		t.Fatal(err)
 	}
 	b.put("a", random(2, 100_000))

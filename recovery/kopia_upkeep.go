@@ -44,9 +44,13 @@ func DropCache(o Options) error {
 	return nil
 }
 
-// resumeMaintenance makes kopia's maintenance due if a wrong clock has postponed it. No space would be freed until then.
+// resumeMaintenance makes kopia's maintenance due if a wrong clock has postponed it, or if its schedule is damaged. No space
+// would be freed until then.
 func resumeMaintenance(ctx context.Context, w repo.DirectRepositoryWriter, p *maintenance.Params) error {
 	s, err := maintenance.GetSchedule(ctx, w)
+	if errors.Is(damaged(err), ErrDamaged) {
+		return maintenance.SetSchedule(ctx, w, &maintenance.Schedule{})
+	}
 	if err != nil {
 		return err
 	}

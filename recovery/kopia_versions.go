@@ -78,7 +78,7 @@ func (i Inspector) indexParts(ctx context.Context) (all []store.History, _ error
 		if err != nil {
 			return nil, err
 		}
-		if !strings.Contains(i.name(h.Key()), "/") { // else it belongs to another dataset
+		if IsObject(i.name(h.Key())) {
 			all = append(all, h)
 		}
 	}

@@ -208,8 +208,7 @@ func TestThinDiskIsRestored(t *testing.T) {
 	if b.store(false); b.last.Sent > 200_000 {
 		t.Errorf("found %d bytes sent for one block", b.last.Sent)
 	}
-	verified := &counts{}
-	check(t, b.Verify(t.Context(), b.last, verified))
+	check(t, verify(t, b.Repository, b.last))
 	to, restored := t.TempDir(), &counts{}
 	check(t, os.Chmod(to, 0o751))
 	restore := func(want Restored, overwrite bool) {
@@ -220,8 +219,8 @@ func TestThinDiskIsRestored(t *testing.T) {
 		}
 	}
 	restore(Restored{Files: 3}, false)
-	if verified.bytes.Load() != b.last.Size || restored.bytes.Load() != b.last.Size {
-		t.Errorf("found a progress of %d and %d bytes, expected %d", verified.bytes.Load(), restored.bytes.Load(), b.last.Size)
+	if restored.bytes.Load() != b.last.Size {
+		t.Errorf("found a progress of %d bytes, expected %d", restored.bytes.Load(), b.last.Size)
 	}
 	expectMode(t, to, 0o751)
 	image, err := os.OpenFile(filepath.Join(to, "vda.raw"), os.O_RDWR, 0)
@@ -262,7 +261,7 @@ func TestMaintenanceKeepsDisks(t *testing.T) {
 	points, err := b.Points(t.Context())
 	check(t, err)
 	for _, p := range points {
-		check(t, b.Verify(t.Context(), p, &counts{}))
+		check(t, verify(t, b.Repository, p))
 	}
 	b.expectDisk("after the maintenance")
 
@@ -357,11 +356,11 @@ func TestDiskTellsOutageFromDamage(t *testing.T) {
 	if err := read(blockSize - 100); !errors.Is(err, ErrDamaged) || !strings.HasPrefix(err.Error(), "disk vda at byte 131072") {
 		t.Errorf("found %v, expected the damaged block", err)
 	}
-	if err := b.Verify(ctx, b.last, &counts{}); !errors.Is(err, ErrDamaged) || !strings.HasSuffix(err.Error(), ": vda.raw") {
+	if err := verify(t, b.Repository, b.last); !errors.Is(err, ErrDamaged) || !strings.HasSuffix(err.Error(), " vda.raw") {
 		t.Errorf("found %v, expected the damaged disk", err)
 	}
 	b.store(true)
-	check(t, b.Verify(ctx, b.last, &counts{}), read(blockSize-100)) // also the machine that waits
+	check(t, verify(t, b.Repository, b.last), read(blockSize-100)) // also the machine that waits
 }
 
 // TestLostSegment loses the lists of an incremental recovery point that only it has written.
@@ -388,14 +387,14 @@ func TestLostSegment(t *testing.T) {
 	if check(t, err, err2); !slices.Equal(result.Damaged, []string{"vda.raw"}) || !bytes.HasPrefix(rest, b.disk.clusters[0]) {
 		t.Errorf("found %+v, expected the other segments", result)
 	}
-	if err := b.Verify(ctx, b.last, &counts{}); !errors.Is(err, ErrDamaged) {
+	if err := verify(t, b.Repository, b.last); !errors.Is(err, ErrDamaged) {
 		t.Errorf("found %v, expected damage", err)
 	}
 	b.disk.write(21<<20, cluster)
 	if note := b.store(false); note.Reason != BaseDamaged {
 		t.Errorf("found %+v, expected a full read", note)
 	}
-	check(t, b.Verify(ctx, b.last, &counts{}))
+	check(t, verify(t, b.Repository, b.last))
 	b.expectDisk("after the damage")
 }
 

@@ -114,6 +114,18 @@ func (b *bench) restore(p Point) string {
 	return to
 }
 
+// verify verifies all recovery points as their owner does, and returns the damage of one.
+func verify(t *testing.T, r *Repository, p Point) error {
+	t.Helper()
+	found, err := NewVerification(r.Options(), &counts{}).Run(t.Context())
+	check(t, err, r.Record(t.Context(), found))
+	i := slices.IndexFunc(found.Points, func(other Point) bool { return other.Time.Equal(p.Time) })
+	if damage := found.Points[i].Damage; damage != "" {
+		return fmt.Errorf("%w: %s", ErrDamaged, damage)
+	}
+	return nil
+}
+
 func (b *bench) put(name string, data []byte) {
 	b.t.Helper()
 	path := filepath.Join(b.source, name)
@@ -392,18 +404,18 @@ func TestDamage(t *testing.T) {
 			if got, err := os.ReadFile(filepath.Join(to, "b")); err != nil || !bytes.Equal(got, random(2, 100_000)) {
 				t.Errorf("b: %d bytes, %v", len(got), err)
 			}
-			if err := r.Verify(t.Context(), p, &counts{}); !errors.Is(err, ErrDamaged) || !strings.HasSuffix(err.Error(), ": a") {
+			if err := verify(t, r, p); !errors.Is(err, ErrDamaged) || !strings.HasSuffix(err.Error(), " a") {
 				t.Errorf("verification: got %v", err)
 			}
 			// A full run stores the lost block again, also for the earlier recovery point.
 			healed := b.backup(r, true)
-			if err := r.Verify(t.Context(), healed, &counts{}); err != nil {
+			if err := verify(t, r, healed); err != nil {
 				t.Errorf("verification after a full run: %v", err)
 			}
 			if diff := cmp.Diff(tree(t, b.source), tree(t, b.restore(p))); diff != "" {
 				t.Errorf("(-source +restored):\n%s", diff)
 			}
-			if points, err := r.Points(t.Context()); err != nil || !points[0].Verified || points[1].Verified {
+			if points, err := r.Points(t.Context()); err != nil || !points[0].Verified || !points[1].Verified {
 				t.Errorf("points: %+v, %v", points, err)
 			}
 		})
@@ -416,7 +428,6 @@ func TestDamagedLists(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	const ignore = "KOPIA_IGNORE_MALFORMED_MANIFEST_CONTENTS"
 	b := newBench(t)
 	r := b.open()
 	lists := func() []string {
@@ -438,7 +449,6 @@ func TestDamagedLists(t *testing.T) {
 	reader := b.options
 	reader.Folder = ""
 	for _, object := range latest[:3] {
-		t.Setenv(ignore, "")
 		data, err := os.ReadFile(object)
 		if err == nil {
 			err = os.WriteFile(object, make([]byte, len(data)), 0o600)
@@ -450,12 +460,8 @@ func TestDamagedLists(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, strict := r.ReadablePoints(t.Context(), nil)
 		var damage error
 		points, err := r.ReadablePoints(t.Context(), func(err error) { damage = err })
-		if damage != nil && !errors.Is(strict, ErrDamaged) {
-			t.Errorf("%s: found %v although damage must not be skipped, want %v", object, strict, damage)
-		}
 		if err != nil || len(points) == 0 || len(points) < 2 && !errors.Is(damage, ErrDamaged) {
 			t.Errorf("%s: listed %d recovery points, damage %v, error %v", object, len(points), damage, err)
 		}
@@ -478,7 +484,6 @@ func TestDamagedLists(t *testing.T) {
 		}
 		r.Close()
 		if len(points) < 2 {
-			t.Setenv(ignore, "")
 			owner := b.options
 			owner.Folder = t.TempDir()
 			r, err := Open(t.Context(), owner)

@@ -28,6 +28,8 @@ type RestoreOptions struct {
 	Prefix string
 	// Overwrite replaces files and links that have another content or type, and empty folders.
 	Overwrite bool
+	// Without names extended attributes that are not restored.
+	Without []string
 }
 
 // Restored is the result of a restore. Its paths are relative to the destination, and sorted.
@@ -102,7 +104,7 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 	}
 	progress.Found(wanted.contents())
 	defer out.flushMeanwhile(ctx)()
-	_, err = r.readInPortions(ctx, p, o.Prefix, out, spare)
+	err = r.readInPortions(ctx, p, o.Prefix, out, spare)
 	if err == nil {
 		err = out.finish()
 	}
@@ -256,7 +258,7 @@ func (r *restore) setAttributes(h handle, f file) {
 	if r.machine {
 		f.user, f.group = -1, -1 // no change
 	}
-	if err := h.set(f.attributes); err != nil {
+	if err := h.set(f.without(r.Without)); err != nil {
 		r.record(func(s *Restored) { s.Inexact = append(s.Inexact, Failure{f.path, err.Error()}) })
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // device receives the only file of a recovery point. It is overwritten in place.
 type device struct {
-	*os.File
+	to       io.WriterAt
 	progress Progress
 	damaged  bool
 
@@ -40,8 +40,8 @@ func (r *Repository) restoreDevice(ctx context.Context, p Point, o RestoreOption
 		return Restored{}, err
 	}
 	progress.Found(p.Files, p.Size)
-	d := &device{File: f, progress: progress}
-	_, err = r.readPoint(ctx, p, ".", d)
+	d := &device{to: f, progress: progress}
+	err = r.readPoint(ctx, p, ".", d)
 	if err = cmp.Or(err, d.err, f.Sync()); err != nil {
 		return Restored{}, err
 	}
@@ -65,12 +65,17 @@ func (r *Repository) checkDevice(ctx context.Context, p Point, f *os.File, progr
 		return err
 	}
 	progress.Found(p.Files, p.Size)
-	lost, err := r.readPoint(ctx, p, ".", &verification{progress: progress})
-	if err == nil && len(lost) > 0 {
+	trial := &device{to: nowhere{}, progress: progress}
+	if err = r.readPoint(ctx, p, ".", trial); err == nil && trial.damaged {
 		err = fmt.Errorf("%w: %s is %w, and %s has data: restore the readable parts to a file or a new volume", ErrUnfit, p.name(), ErrDamaged, f.Name())
 	}
 	return err
 }
+
+// nowhere discards the blocks of a trial.
+type nowhere struct{}
+
+func (nowhere) WriteAt(data []byte, _ int64) (int, error) { return len(data), nil }
 
 func (d *device) enter(file) bool         { return true }
 func (d *device) start(file, layout) sink { return d }
@@ -80,7 +85,7 @@ func (d *device) discard()                {}
 
 func (d *device) write(offset int64, data []byte) {
 	d.progress.Done(0, int64(len(data)))
-	_, err := d.WriteAt(data, offset)
+	_, err := d.to.WriteAt(data, offset)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.err = cmp.Or(d.err, err)

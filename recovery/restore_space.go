@@ -37,7 +37,7 @@ func (r *restore) checkSpace(ctx context.Context, p Point) (spare int64, err err
 		return spare, nil
 	}
 	d := &demand{restore: r, folders: map[string]*space{}, spaces: map[uint64]*space{}, linked: map[inode]bool{}}
-	if _, err := r.repository.readPoint(ctx, p, r.Prefix, d); err != nil {
+	if err := r.repository.readPoint(ctx, p, r.Prefix, d); err != nil {
 		return 0, err
 	}
 	for _, s := range d.spaces {

@@ -46,42 +46,46 @@ func (p Point) Trimmed(all []Point) bool { return p.CompleteAt != "" && p.End.Be
 // Retention.Log, and does not expire with the new one. It keeps the log of held base backups.
 // It must follow all restores, because the log after a restore continues that of any earlier base backup.
 func (r *Repository) NextLogFrom(ctx context.Context, keep Retention, restores []time.Time) (time.Time, error) {
-	points, err := r.Points(ctx)
-	from := logFrom(points)
+	points, err := r.markedPoints(ctx)
 	now, trusted := r.options.Clock.Now()
 	if err != nil || keep.Log == 0 || !trusted {
-		return from, err
+		return logFrom(points), err
 	}
-	limit := now.Add(-keep.Log)
+	return keep.nextLogFrom(points, r.options.Held, restores, now), nil
+}
+
+// nextLogFrom is Repository.NextLogFrom. held may be nil.
+func (r Retention) nextLogFrom(points []Point, held func(Point) bool, restores []time.Time, now time.Time) time.Time {
+	from, limit := logFrom(points), now.Add(-r.Log)
 	for _, p := range points {
-		if r.options.Held != nil && r.options.Held(p) && p.End.Before(limit) {
+		if held != nil && held(p) && p.End.Before(limit) {
 			limit = p.End
 		}
 	}
-	expired := keep.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil)
-	for _, p := range withoutSuspect(points) {
+	expired := r.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil, now)
+	for _, p := range onlyGood(points) {
 		stays := !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) })
 		if stays && p.End.After(from) && !p.End.After(limit) && !slices.ContainsFunc(restores, p.Start().Before) {
 			from = p.End
 		}
 	}
-	return from, nil
+	return from
 }
 
 // expired returns the recovery points to delete. Good points compete only with each other, so that no number of suspect
-// points displaces one. The points are sorted, the latest first.
-func (r Retention) expired(points []Point, gaps []time.Time) []Point {
+// or damaged points displaces one. The points are sorted, the latest first.
+func (r Retention) expired(points []Point, gaps []time.Time, now time.Time) []Point {
 	points = slices.Clone(points)
 	slices.SortStableFunc(points, func(a, b Point) int { return cmp.Compare(b.Serial, a.Serial) })
-	suspect := slices.DeleteFunc(r.surplus(points, gaps), func(p Point) bool { return p.Suspect == nil })
-	return append(r.surplus(withoutSuspect(points), gaps), suspect...)
+	others := slices.DeleteFunc(r.surplus(points, gaps, now), Point.good)
+	return append(r.surplus(onlyGood(points), gaps, now), others...)
 }
 
 // expiredDespite is expired, but no point after a restore displaces a point before it.
-func (r Retention) expiredDespite(points []Point, gaps, restores []time.Time) []Point {
-	expired := r.expired(points, gaps)
+func (r Retention) expiredDespite(points []Point, gaps, restores []time.Time, now time.Time) []Point {
+	expired := r.expired(points, gaps, now)
 	for _, at := range restores {
-		earlier := r.expired(slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Time.After(at) }), gaps)
+		earlier := r.expired(slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return p.Time.After(at) }), gaps, now)
 		expired = slices.DeleteFunc(expired, func(p Point) bool {
 			return !p.Time.After(at) && !slices.ContainsFunc(earlier, func(e Point) bool { return e.Time.Equal(p.Time) })
 		})
@@ -89,9 +93,38 @@ func (r Retention) expiredDespite(points []Point, gaps, restores []time.Time) []
 	return expired
 }
 
+// Missing returns a recovery point for each of some times that none of the points has, although the rules would keep it.
+func (r Retention) Missing(points []Point, times []time.Time, now time.Time) []Point {
+	var missing []Point
+	for _, t := range times {
+		if !slices.ContainsFunc(points, func(p Point) bool { return p.Time.Equal(t) }) {
+			missing = append(missing, Point{Time: t, End: t})
+		}
+	}
+	all := append(onlyGood(points), missing...)
+	slices.SortFunc(all, func(a, b Point) int { return b.Time.Compare(a.Time) })
+	expired := r.surplus(all, nil, now)
+	return slices.DeleteFunc(missing, func(m Point) bool {
+		return slices.ContainsFunc(expired, func(p Point) bool { return p.Time.Equal(m.Time) })
+	})
+}
+
+// After returns the rules for a source that has been gone for some time. The periods without recovery points count too,
+// so that only the last point stays in the end.
+func (r Retention) After(gone time.Duration) Retention {
+	const day, month = 24 * time.Hour, 31 * 24 * time.Hour
+	left := func(count int, period time.Duration) int { return max(0, count-int(gone/period)) }
+	r.Hourly, r.Daily, r.Weekly = left(r.Hourly, time.Hour), left(r.Daily, day), left(r.Weekly, 7*day)
+	r.Monthly, r.Yearly = left(r.Monthly, month), left(r.Yearly, 366*day)
+	if gone > month {
+		r.Last = 1
+	}
+	return r
+}
+
 // surplus returns the points that the numbers do not keep. The latest point and the latest consistent point always stay,
 // and so does the last point of a period before a gap in the log of a database.
-func (r Retention) surplus(points []Point, gaps []time.Time) []Point {
+func (r Retention) surplus(points []Point, gaps []time.Time, now time.Time) []Point {
 	keep := make([]bool, len(points))
 	for _, period := range []struct {
 		count int

@@ -23,7 +23,7 @@ func TestRestoresDisplaceNoEarlierPoints(t *testing.T) {
 		{[]time.Time{minute(1.5), minute(4.5)}, []uint64{2}},
 	} {
 		var got []uint64
-		for _, p := range (Retention{Last: 2}).expiredDespite(points, nil, c.restores) {
+		for _, p := range (Retention{Last: 2}).expiredDespite(points, nil, c.restores, minute(6)) {
 			got = append(got, p.Serial)
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
@@ -50,7 +50,7 @@ func TestNextLogFrom(t *testing.T) {
 	}{
 		"without the key":             {keep: Retention{Daily: 9}},
 		"the last that is old enough": {keep: Retention{Daily: 9, Log: 60 * time.Hour}, want: ends[2]},
-		"not one that expires":        {keep: Retention{Daily: 3, Log: 60 * time.Hour}},
+		"one that only log keeps":     {keep: Retention{Daily: 3, Log: 60 * time.Hour}, want: ends[2]},
 		"not one before a restore":    {keep: Retention{Daily: 9, Log: 60 * time.Hour}, restores: []time.Time{ends[2].Add(time.Hour)}},
 	} {
 		if from, err := r.NextLogFrom(t.Context(), c.keep, c.restores); err != nil || !from.Equal(c.want) {

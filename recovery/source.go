@@ -19,8 +19,10 @@ var ErrEmpty = errors.New("source is empty")
 
 // Source is a file, a directory, a block device, the output of a program or a machine.
 type Source struct {
-	// Method, Version and Inexact are stored with the base backup of a database: see Point.
-	Method, Version, Inexact string
+	// These are stored with the base backup of a database: see Point.
+	Method, Version, Server, Inexact, ServerNeeds string
+	// Replaces reports whether another server has made the latest good base backup. It may be nil.
+	Replaces func(good Point) bool
 
 	path string // of an output: its name in the recovery point
 	info fs.FileInfo

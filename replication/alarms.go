@@ -33,6 +33,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	for _, s := range all {
 		add(s, "replication-foreign", s.foreignAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
+		add(s, "replication-damage", s.damageAlarm())
 		add(s, "replication-missed", s.missedAlarm())
 		add(s, "replication-tables", s.tablesAlarm())
 		add(s, "replication-lock", s.lockAlarm(now))

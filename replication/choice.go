@@ -32,6 +32,8 @@ type Choice struct {
 	AsOf time.Time `json:"as_of,omitzero"`
 	// Warning is a reason why the state may not be the wanted state; empty if none is known.
 	Warning string `json:"warning,omitempty"`
+	// Behind reports that the store has a later state, which can't be restored or is not accepted. Warning says why.
+	Behind bool `json:"behind,omitzero"`
 
 	// The other fields are for Destination.Obstacles. Earlier releases did not store Holes, Version and Owners.
 	Size    int64  `json:"size_bytes,omitempty"`
@@ -39,10 +41,13 @@ type Choice struct {
 	Log     int64  `json:"log_bytes,omitzero"`   // that a restore fetches before it applies any; an estimate, and 0 if not known
 	Version string `json:"version,omitempty"`    // the major version of the server
 	Dump    bool   `json:"dump,omitempty"`       // the base backup is SQL
+	Single  bool   `json:"single,omitempty"`     // the recovery point is one file instead of a folder
 	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
 	Key     string `json:"key,omitempty"`        // fingerprint
 	// Machine is nil unless the dataset is a machine.
 	Machine *machine.Needs `json:"machine,omitempty"`
+	// ServerNeeds is that of recovery.Point.
+	ServerNeeds string `json:"server_needs,omitempty"`
 
 	unverified bool // the state in the store does not cover the log
 }
@@ -114,7 +119,11 @@ func alignLogs(copies [][]pointCopy, choices []Choice) {
 		if !latest.WholeLog {
 			continue
 		}
-		switch aligned, err := newestChoice(copies[i], common); {
+		aligned, err := newestChoice(copies[i], common)
+		if latest.Behind { // a state at a given time is never behind
+			aligned.Behind, aligned.Warning = true, latest.Warning
+		}
+		switch {
 		case err == nil && latest.Until.Sub(common) > time.Minute:
 			aligned.Warning = joinReasons(aligned.Warning, fmt.Sprintf("its log is complete to %s, but that of %s ends earlier", utcSecond(latest.Until), first.Dataset))
 			fallthrough
@@ -137,6 +146,7 @@ type pointCopy struct {
 	timelines           dblog.Timelines
 	asOf                time.Time
 	hidden              *Hidden  // nil if none was found
+	unlisted            bool     // a part of the list of recovery points is damaged
 	unread              []string // the other stores of the dataset that can't be read
 }
 
@@ -188,7 +198,8 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 	if err != nil {
 		return c, err
 	}
-	stored, err := m.open(ctx, from, nil)
+	var unlisted bool
+	stored, err := m.open(ctx, from, func(error) { unlisted = true })
 	if err != nil {
 		return c, err
 	}
@@ -197,11 +208,15 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		return c, recovery.ErrNone
 	}
 	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list, asOf: d.asOf}
+	c.unlisted = unlisted
+	c.markDamaged(d.damaged)
 	c.state, err = m.state(ctx, stored)
-	if c.hidden = c.state.Versions.Hidden; c.hidden == nil {
+	c.hidden = c.state.Versions.Hidden
+	if c.hidden == nil {
 		c.hidden = d.findHidden(ctx, from, indexFirst)
 	}
-	if !m.traits().hasLog {
+	db, isDatabase := d.method().(databaseMethod)
+	if !isDatabase {
 		return c, nil // files need the state only for a warning
 	}
 	awaited := func() bool {
@@ -212,9 +227,19 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		c.state, err = m.state(ctx, stored)
 	}
 	if err == nil {
-		c.timelines, err = stored.timelines(ctx, at)
+		c.state, c.timelines, err = db.traceLog(ctx, stored, at, orLatest(at))
 	}
 	return c, err
+}
+
+// markDamaged sets the Damage of the recovery points of some choices, which may be of other stores and datasets.
+func (s pointCopy) markDamaged(damaged []Choice) {
+	for i, p := range s.points {
+		chosen := func(c Choice) bool { return c.Dataset == s.dataset && c.Store == s.store && c.Point.Equal(p.Time) }
+		if slices.ContainsFunc(damaged, chosen) {
+			s.points[i].Damage = "a part of its data is missing"
+		}
+	}
 }
 
 // newestChoice returns the newest state until a time that any copy has.
@@ -237,6 +262,9 @@ func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
 	}
 	for _, stored := range copies {
+		if stored.unlisted {
+			best.Warning = joinReasons(best.Warning, "the list of recovery points in "+stored.store+" is damaged, so a newer one may be missed")
+		}
 		if h := stored.hidden; h != nil {
 			best.Warning = joinReasons(best.Warning, fmt.Sprintf("%v, so a newer state may be missed: add --as-of %q", h, utcSecond(h.AsOf())))
 		}
@@ -261,7 +289,7 @@ func (c Choice) beats(o Choice) bool {
 func (s pointCopy) choose(at time.Time) (Choice, error) {
 	if at.After(time.Now()) {
 		latest, err := s.choose(time.Time{})
-		return Choice{}, cmp.Or(err, fmt.Errorf("that time is in the future: restore to %s or earlier", utcSecond(latest.Until)))
+		return Choice{}, cmp.Or(err, fmt.Errorf("that time is in the future: restore to %s or earlier (%s)", utcSecond(latest.Until), presentTime()))
 	}
 	if db, is := s.method.(databaseMethod); is {
 		return s.chooseLog(db, at)
@@ -274,20 +302,35 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 		first := s.points[len(s.points)-1].ShownTime()
 		return Choice{}, fmt.Errorf("the first recovery point is of %s: restore to that time or a later one", recovery.FormatTime(first))
 	}
-	c := s.choice(s.points[i])
-	if change := s.points[i].Suspect; change != nil {
-		c.Warning = "the recovery point is suspect: " + ChangeText(change)
+	if err := s.state.Damage.checkNotLost(s.points, s.points[i], at); err != nil {
+		return Choice{}, err
 	}
-	if overlap := s.points[i].Overlap; overlap != "" {
-		c.Warning = joinReasons(c.Warning, "the recovery point is inconsistent: "+overlap)
+	damage := s.points[i].DamageText()
+	if damage == "" {
+		return s.choice(s.points[i]), nil
 	}
+	intact := slices.IndexFunc(s.points[i:], func(p recovery.Point) bool { return p.Damage == "" })
+	switch {
+	case intact < 0:
+		return Choice{}, fmt.Errorf("%s, and no earlier one is intact: restore its other files with --to", damage)
+	case !at.IsZero():
+		return Choice{}, fmt.Errorf("%s: restore to %s, or its other files with --to", damage, recovery.FormatTime(s.points[i+intact].ShownTime()))
+	}
+	c := s.choice(s.points[i+intact])
+	c.Warning, c.Behind = joinReasons(damage, c.Warning), true
 	return c, nil
 }
 
 func (s pointCopy) choice(p recovery.Point) Choice {
+	var warning string
+	if p.Suspect != nil {
+		warning = "the recovery point is suspect: " + ChangeText(p.Suspect)
+	}
 	return Choice{
+		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
+		Single: p.Single, ServerNeeds: p.ServerNeeds,
 	}
 }
 
@@ -297,7 +340,11 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	all := ranges(s.points, stateFor(at, s.points, s.state))
 	if !at.IsZero() && len(all) > 0 {
 		if last := all[len(all)-1]; at.After(last.To) {
-			return Choice{}, fmt.Errorf("the log is not complete to that time: restore to %s or earlier", last.last())
+			reason := "is not complete to that time"
+			if s.state.storedEnd().Time.After(last.To) { // waiting would not help
+				reason = "has a gap"
+			}
+			return Choice{}, fmt.Errorf("the log %s: restore to %s or earlier", reason, last.last())
 		}
 		if err := checkTime(all, s.timelines.Outages(), at); err != nil {
 			return Choice{}, err
@@ -307,13 +354,23 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	if err != nil {
 		return Choice{}, cmp.Or(checkRange([]Range{{s.points[len(s.points)-1].End, time.Now()}}, at), err)
 	}
+	if damage := s.points[i].DamageText(); damage != "" {
+		return Choice{}, fmt.Errorf("%s, and no earlier one is intact: see 'pharos backup list %s'", damage, s.dataset)
+	}
 	c := s.choice(s.points[i])
 	c.Until, c.WholeLog = cmp.Or(at, c.Point), at.IsZero()
 	covering := slices.IndexFunc(all, func(r Range) bool { return !c.Point.Before(r.From) && !c.Point.After(r.To) })
 	if covering < 0 {
-		c.unverified, c.Warning = true, "the log after the base backup of "+utcSecond(c.Point)+" is not known to be complete"
+		c.unverified = true
+		c.Warning = joinReasons(c.Warning, "the log after the base backup of "+utcSecond(c.Point)+" is not known to be complete")
 	} else if c.WholeLog {
 		c.Until = all[covering].To
+		c.Behind = c.Until.Before(s.state.storedEnd().Time)
+	}
+	if c.Behind && slices.ContainsFunc(s.points[:i], ofOtherServer) {
+		c.Warning = joinReasons(c.Warning, "the backups after "+utcSecond(c.Until)+" are of another server, which is not accepted")
+	} else if c.Behind {
+		c.Warning = joinReasons(c.Warning, "the log has a gap, so the changes after "+utcSecond(c.Until)+" can't be restored")
 	}
 	c.Log = s.logSize(i, c.Until)
 	return c, nil
@@ -332,8 +389,9 @@ func (s pointCopy) logSize(i int, until time.Time) int64 {
 }
 
 // Choose is the function Choose for the datasets with these names. It also reaches the directories that other nodes serve.
-// It leaves out the stores that the place at a site can't use. See Dataset.AsOf for asOf.
-func (r *Replicator) Choose(ctx context.Context, names []string, site string, at, asOf time.Time) ([]Choice, error) {
+// It leaves out the stores that the place at a site can't use. See Dataset.AsOf for asOf. damaged are the choices in which
+// Dataset.Try has found damage.
+func (r *Replicator) Choose(ctx context.Context, names []string, site string, at, asOf time.Time, damaged ...Choice) ([]Choice, error) {
 	datasets := make([]Dataset, len(names))
 	for i, name := range names {
 		var err error
@@ -341,6 +399,7 @@ func (r *Replicator) Choose(ctx context.Context, names []string, site string, at
 			return nil, err
 		}
 		datasets[i].Targets, datasets[i].asOf = datasets[i].targetsFor(site), asOf
+		datasets[i].damaged = damaged
 	}
 	return Choose(ctx, datasets, at)
 }

@@ -99,7 +99,7 @@ func TestOutagesAreGaps(t *testing.T) {
 	between := func(from, to float64) Range { return Range{hourOfChoice(from), hourOfChoice(to)} }
 	var outages []dblog.Outage
 	for _, r := range []Range{between(19, 21), between(9, 10), between(2, 2.5)} {
-		outages = append(outages, dblog.Outage(r))
+		outages = append(outages, dblog.Outage{From: r.From, To: r.To})
 	}
 	for at, refused := range map[float64]bool{9: false, 9.5: true, 10: false} {
 		if err := checkTime([]Range{between(3, 8)}, outages, hourOfChoice(at)); refused != (err != nil) {
@@ -133,6 +133,22 @@ func TestLogsGetOneTime(t *testing.T) {
 	}
 }
 
+func TestOneTimeHidesNoGap(t *testing.T) {
+	copies := [][]pointCopy{{logIn("a", 20, 8, 3)}, {logIn("a", 20, 0, 4)}}
+	var choices []Choice
+	for _, one := range copies {
+		c, _ := newestChoice(one, time.Time{})
+		choices = append(choices, c)
+	}
+	alignLogs(copies, choices)
+	if c := choices[0]; !c.Behind || !strings.Contains(c.Warning, "the log has a gap") {
+		t.Errorf("found %+v, expected the gap", c)
+	}
+	if _, err := newestChoice(copies[0], hourOfChoice(9)); err == nil || !strings.Contains(err.Error(), "the log has a gap: restore to") {
+		t.Errorf("found %v, expected the gap", err)
+	}
+}
+
 func TestObstaclesOfDestination(t *testing.T) {
 	server := func(present string, versions ...string) *dblog.Installation {
 		return &dblog.Installation{Title: "PostgreSQL", Versions: versions, Present: present}
@@ -147,6 +163,7 @@ func TestObstaclesOfDestination(t *testing.T) {
 		{Destination{Free: 50}, Choice{Size: 100}, "found 50 B free", true},
 		{Destination{Free: 50, Compresses: true}, Choice{Size: 100}, "found 50 B free", false},
 		{Destination{Free: 50}, Choice{Size: 100, Holes: 90}, "", false},
+		{Destination{}, Choice{ServerNeeds: "innodb_page_size = 8192"}, "the dump needs a server with innodb_page_size = 8192", true},
 		{Destination{MountPoint: true}, Choice{}, "is a mount point", true},
 		{Destination{KeyError: "missing"}, Choice{Key: "k"}, "can't read the recovery key", true},
 		{Destination{Key: "other"}, Choice{Key: "k"}, "found the recovery key other", true},

@@ -51,8 +51,9 @@ type Dataset struct {
 	Points      *Points          // nil: objects are copied
 	Service     string           // the store at the site that serves it is the source; empty: no service
 
-	trust *trust    // set by Config.Find and by the Replicator
-	asOf  time.Time // see AsOf
+	trust   *trust    // set by Config.Find and by the Replicator
+	asOf    time.Time // see AsOf
+	damaged []Choice  // see Replicator.Choose
 }
 
 // Location is a folder in a configured store.

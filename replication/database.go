@@ -221,7 +221,21 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 		return recovery.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
+	if base.Server != "" {
+		base.Server = primary.Name + " " + base.Server
+	}
 	return m.storeBase(ctx, r, base)
+}
+
+// replaces reports whether another server has taken the place of that of a good base backup.
+func (m databaseMethod) replaces(base *dblog.BaseBackup, good recovery.Point, s State) bool {
+	if m.db.Engine == database.PostgreSQL {
+		return baseOf(good).OtherSystem(dblog.Base{Position: base.Position})
+	}
+	member, setUp, _ := strings.Cut(base.Server, " ")
+	formerMember, formerSetUp, _ := strings.Cut(good.Server, " ")
+	continuesLog := !s.Base.IsZero() && s.Suspect == nil // then an upgrade has changed that time
+	return member == formerMember && setUp != formerSetUp && !continuesLog
 }
 
 // storeBase makes a recovery point of a base backup, once its log is stored.
@@ -233,7 +247,9 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 		}
 		return err
 	})
-	source.Method, source.Version, source.Inexact = base.Method, base.Version, base.Inexact
+	source.Method, source.Version, source.Server, source.Inexact = base.Method, base.Version, base.Server, base.Inexact
+	source.ServerNeeds = base.ServerNeeds
+	source.Replaces = func(good recovery.Point) bool { return m.replaces(base, good, r.job.status().State) }
 	source.Log = func() (string, recovery.LogNote) { return base.EndPosition(), note }
 	point, err := r.store(ctx, source)
 	if err == nil {
@@ -277,12 +293,18 @@ func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBac
 
 // expire deletes the expired base backups, and the log that the others do not need.
 func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
-	state := r.job.status()
-	gaps := slices.Clone(state.Branches)
-	for _, end := range state.LogEnds {
-		gaps = append(gaps, end.Time)
+	before, err := r.points.Points(ctx)
+	if err != nil {
+		return err
 	}
-	expired := r.points.Expire(ctx, m.Points.Retention, gaps...)
+	m.date(before)
+	state := r.job.status().State
+	unknown, err := m.allGaps(ctx, state, logAt(r.points.Options()), before, nil) // the base backup after a lost piece must stay
+	if err != nil {
+		return err
+	}
+	r.missesObjects = r.missesObjects || !state.Damage.explains(before, unknown)
+	expired := r.points.Expire(ctx, m.Points.Retention, state.withGaps(unknown...).gaps()...)
 	if expired != nil && !errors.Is(expired, recovery.ErrNotFreed) {
 		return expired
 	}
@@ -292,6 +314,18 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	}
 	r.oldest = all[len(all)-1].Start()
 	return cmp.Or(logAt(r.points.Options()).Trim(ctx, neededLog(all)), expired)
+}
+
+// gaps returns the times after which a restore needs a later base backup.
+func (s State) gaps() []time.Time {
+	all := append(slices.Clone(s.Branches), s.LogKnown)
+	for _, end := range slices.Concat(s.LogEnds, s.Damage.gaps()) {
+		all = append(all, end.Time)
+	}
+	for _, period := range s.InexactLogs {
+		all = append(all, period.To)
+	}
+	return all
 }
 
 // neededLog returns the part of the log that base backups need. The earliest position is not always that of the
@@ -308,12 +342,17 @@ func neededLog(points []recovery.Point) (n dblog.Needed) {
 
 // withTrimmed returns the state with a gap after each base backup whose log is deleted.
 func (s State) withTrimmed(points []recovery.Point) State {
-	s.LogEnds = slices.Clone(s.LogEnds)
 	for _, p := range points {
 		if p.Trimmed(points) {
-			s.LogEnds = append(s.LogEnds, dblog.Mark{Time: p.End.Add(1), Position: p.CompleteAt})
+			s = s.withGaps(dblog.Mark{Time: p.End.Add(1), Position: p.CompleteAt})
 		}
 	}
+	return s
+}
+
+// withGaps returns the state with more marks in LogEnds.
+func (s State) withGaps(ends ...dblog.Mark) State {
+	s.LogEnds = slices.Concat(s.LogEnds, ends)
 	slices.SortStableFunc(s.LogEnds, func(a, b dblog.Mark) int { return a.Time.Compare(b.Time) })
 	return s
 }

@@ -29,12 +29,9 @@ func (m databaseMethod) restorable(ctx context.Context, from string, skipDamaged
 		return Restorable{}, err
 	}
 	defer stored.Close()
-	state, err := m.state(ctx, stored)
-	lines, unread := stored.timelines(ctx, time.Time{})
-	if unread != nil && skipDamaged != nil {
-		skipDamaged(unread)
-	}
-	return Restorable{Points: stored.list, Ranges: withoutOutages(ranges(stored.list, state), lines.Outages())}, err
+	state, lines, err := m.traceLog(ctx, stored, time.Time{}, time.Time{})
+	all := withoutOutages(ranges(stored.list, state), lines.Outages())
+	return Restorable{Points: stored.list, Ranges: all, Lost: state.Damage.lost(stored.list)}, err
 }
 
 // RestoredDatabase is the result of a restore of a database.
@@ -50,6 +47,8 @@ type RestoredDatabase struct {
 	LogEnd time.Time `json:"-"`
 	// Inexact is the reason why the restored data may differ from that of the server; empty if none is known.
 	Inexact string `json:"inexact,omitempty"`
+	// Replaced reports that later base backups were left out, because they are of another server.
+	Replaced bool `json:"server_replaced,omitempty"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
 	Log LogCheck `json:"log"`
 	// Replayed is the end of the restored log, and Expected the end that the state has. Both are zero unless Log is LogPartial.
@@ -72,13 +71,7 @@ const (
 
 // check compares the log that was restored for a time with the state of the dataset.
 func (r *RestoredDatabase) check(done dblog.Replayed, at time.Time, s State) {
-	var want dblog.Mark
-	for _, want = range s.logEnds() {
-		if !orLatest(at).After(want.Time) {
-			break
-		}
-	}
-	switch {
+	switch want := s.endFor(at); {
 	case done.Reached:
 		r.Log = LogComplete
 	case want.Position == "":
@@ -90,6 +83,16 @@ func (r *RestoredDatabase) check(done dblog.Replayed, at time.Time, s State) {
 			r.LogEnd = want.Time
 		}
 	}
+}
+
+// endFor returns the end of the part of the log that has a time, or else of the last part. It is zero if that is not known.
+func (s State) endFor(at time.Time) (end dblog.Mark) {
+	for _, end = range s.logEnds() {
+		if !orLatest(at).After(end.Time) {
+			break
+		}
+	}
+	return end
 }
 
 // DamagedBaseError is the error of a damaged base backup if there is an earlier base backup.
@@ -114,17 +117,16 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transf
 		return Restored{}, err
 	}
 	defer stored.Close()
-	state, err := m.state(ctx, stored)
+	if err := checkPast(r.At, stored.list); err != nil {
+		return Restored{}, err
+	}
+	state, lines, err := m.traceLog(ctx, stored, r.At, orLatest(r.At))
 	if err != nil {
 		return Restored{}, err
 	}
 	r.At = intoRange(ranges(stored.list, state), r.At)
 	known := state.LogState
 	state = stateFor(r.At, stored.list, state)
-	lines, err := stored.timelines(ctx, r.At)
-	if err != nil {
-		return Restored{}, err
-	}
 	i, err := m.chooseBase(r, stored.list, ranges(stored.list, state), lines)
 	if err != nil {
 		return Restored{}, err
@@ -136,18 +138,28 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transf
 		r.Selected(stored.list[i], stored.list[i+1:])
 	}
 	result := &RestoredDatabase{Base: stored.list[i].ShownTime(), To: cmp.Or(r.To, r.DSNFile)}
-	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: r.To, DSNFile: r.DSNFile, At: r.At}, p)
+	due := r.At
+	result.Replaced = r.At.IsZero() && slices.ContainsFunc(stored.list[:i], ofOtherServer)
+	if result.Replaced {
+		due = state.endFor(stored.list[i].End).Time
+	}
+	done, err := m.restoreBase(ctx, stored, i, dblog.Restore{To: r.To, DSNFile: r.DSNFile, At: r.At, Needs: state.endFor(due).Position}, p)
 	if err != nil {
 		return Restored{}, err
 	}
 	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
-	result.check(done, r.At, state)
-	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact)
+	result.check(done, due, state)
+	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact, done.Inexact)
 	return Restored{Database: result}, nil
 }
 
-// joinReasons joins two reasons, each of which may be empty.
-func joinReasons(a, b string) string { return strings.Trim(a+"; "+b, "; ") }
+// joinReasons joins reasons, each of which may be empty.
+func joinReasons(all ...string) string {
+	return strings.Join(slices.DeleteFunc(all, func(reason string) bool { return reason == "" }), "; ")
+}
+
+// ofOtherServer reports whether a base backup must not be the latest state until an operator accepts its server.
+func ofOtherServer(p recovery.Point) bool { return p.Suspect != nil && p.Suspect.Replaced }
 
 // stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
 func stateFor(at time.Time, points []recovery.Point, s State) State {
@@ -176,6 +188,10 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ra
 	}
 	if len(permitted) == 0 {
 		return 0, m.noPointBefore(slices.MinFunc([]time.Time{limit, baseLimit}, time.Time.Compare))
+	}
+	avoided := func(i int) bool { return points[i].Damage != "" || latest && ofOtherServer(points[i]) }
+	if others := slices.DeleteFunc(slices.Clone(permitted), avoided); len(others) > 0 && r.Base.IsZero() {
+		permitted = others
 	}
 	if latest { // a clock may have been wrong
 		slices.SortStableFunc(permitted, func(a, b int) int { return cmp.Compare(points[b].Serial, points[a].Serial) })
@@ -228,10 +244,12 @@ func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *tran
 	}
 }
 
-// state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted.
+// state returns the state of the dataset at a target. It is empty if it is lost or can't be trusted. It also sets the
+// Damage of the recovery points that the last verification has named.
 func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, error) {
 	s, err := m.storedState(ctx, stored)
-	return s.withTrimmed(stored.list), err
+	s.Damage.mark(stored.list)
+	return s.withTrimmed(stored.list).withGaps(s.Damage.gaps()...), err
 }
 
 func (m pointMethod) storedState(ctx context.Context, stored storedPoints) (State, error) {
@@ -272,7 +290,7 @@ func ranges(points []recovery.Point, s State) []Range {
 		if i < 0 || p.End.Before(s.LogKnown) { // its log is not stored yet, or may have gaps
 			continue
 		}
-		if s.inexactBetween(p.Start(), p.End) != "" {
+		if s.inexactBetween(p.Start(), p.End) != "" || p.Damage != "" {
 			continue
 		}
 		if len(all) == 0 || all[len(all)-1].To != ends[i].Time {
@@ -315,17 +333,15 @@ func checkRange(all []Range, at time.Time) error {
 	}
 }
 
-// intoRange returns the beginning or end of a range for a whole second that misses it only because it was rounded for
-// printing. It returns other times unchanged.
+// intoRange returns the beginning of a range for a whole second that misses it only because that was rounded for printing.
+// It returns other times unchanged: the second after the end of a range may have lost commits.
 func intoRange(all []Range, at time.Time) time.Time {
 	if at.Nanosecond() != 0 || checkRange(all, at) == nil {
 		return at
 	}
 	for _, r := range all {
-		for _, edge := range []time.Time{r.From, r.To} {
-			if at.Sub(edge).Abs() < time.Second {
-				return edge
-			}
+		if at.Sub(r.From).Abs() < time.Second {
+			return r.From
 		}
 	}
 	return at

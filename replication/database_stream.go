@@ -9,6 +9,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -191,6 +192,12 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 		if err := j.checkVersions(ctx, indexFirst); err != nil {
 			return err
 		}
+	}
+	if key := base.Key.Fingerprint(); key != j.fittingKey { // with another key, all pieces would seem damaged
+		if err := recovery.CheckKey(ctx, base); err != nil {
+			return err
+		}
+		j.fittingKey = key
 	}
 	log := logAt(base)
 	log.Store = base.Key.Signing(j.to.Store, j.logNote) // without retries: the stream repeats failed writes itself

@@ -25,10 +25,17 @@ type Destination struct {
 	Compresses bool   `json:"compresses,omitempty"` // the file system does, or it has no known size
 	MountPoint bool   `json:"mount_point,omitempty"`
 	Device     bool   `json:"device,omitempty"`
+	Folder     bool   `json:"folder,omitempty"`
+	File       bool   `json:"file,omitempty"`
+	// Mounts names some mount points inside the path, and Bound some that show it elsewhere.
+	Mounts     string `json:"mounts,omitempty"`
+	Bound      string `json:"bound,omitempty"`
 	Unwritable string `json:"unwritable,omitempty"` // the error of the folder above the path
 	Link       string `json:"link,omitzero"`        // the cause for which a link in the path is refused
 	Key        string `json:"key,omitempty"`        // fingerprint
 	KeyError   string `json:"key_error,omitempty"`
+	// User owns the present data; 0 also if there is none.
+	User uint32 `json:"user,omitempty"`
 	// Chown reports that the node can give files to any owner. Otherwise, it can only to Owners, such as "33:33".
 	Chown  bool     `json:"chown,omitempty"`
 	Owners []string `json:"owners,omitempty"`
@@ -46,13 +53,13 @@ func (d Dataset) InspectDestination(path string) Destination {
 	for _, group := range words.Unique(append([]int{os.Getegid()}, groups[:min(len(groups), 32)]...)) {
 		t.Owners = append(t.Owners, fmt.Sprintf("%d:%d", os.Geteuid(), group))
 	}
-	info, err := t.inspectPath(path)
+	err := t.inspectPath(path)
 	if d.Points == nil {
 		return t
 	}
 	if db := d.Points.Database; db != nil {
 		t.Server = new(dblog.Inspect(db.Engine, path))
-		t.Foreign = err == nil && os.Geteuid() != 0 && int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
+		t.Foreign = err == nil && os.Geteuid() != 0 && int(t.User) != os.Geteuid()
 	}
 	if key, err := recovery.ReadKey(d.Points.KeyFile); err != nil {
 		t.KeyError = err.Error()
@@ -62,23 +69,36 @@ func (d Dataset) InspectDestination(path string) Destination {
 	return t
 }
 
-// inspectPath notes the reasons why a path can't be renamed, and describes its file.
-func (t *Destination) inspectPath(path string) (fs.FileInfo, error) {
+// inspectPath notes the reasons why a path can't be renamed.
+func (t *Destination) inspectPath(path string) error {
 	f, err := safepath.Open(path, unix.O_PATH, 0)
 	if refused, is := errors.AsType[*safepath.LinkError](err); is {
 		t.Link = fmt.Sprintf("%.500s", words.OneLine(refused.Cause())) // another user has chosen its text
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	t.Device = info.Mode()&fs.ModeDevice != 0
-	t.MountPoint = isMountPoint(f)
-	return info, nil
+	t.Device, t.Folder, t.File = info.Mode()&fs.ModeDevice != 0, info.IsDir(), info.Mode().IsRegular()
+	t.MountPoint, t.User = isMountPoint(f), info.Sys().(*syscall.Stat_t).Uid
+	mounts, _ := safepath.Mounts() // nothing works without /proc
+	inside, showing := safepath.Attached(mounts, safepath.RealPath(f))
+	t.Mounts, t.Bound = someOf(inside), someOf(showing)
+	return nil
+}
+
+func someOf(paths []string) string {
+	return fmt.Sprintf("%.500s", words.OneLine(words.Some(words.Unique(paths))))
+}
+
+// MountObstacle returns the obstacle of Mounts.
+func (t Destination) MountObstacle() words.Obstacle {
+	cause := t.Inspected + " has volumes inside, which would move away with the former data (" + t.Mounts + ")"
+	return words.NewObstacle(cause, "unmount them, or restore to a directory with --to").VitalIf(true)
 }
 
 // inspectFolder notes the rights and the space in a folder, or in the nearest folder above it that exists.
@@ -136,6 +156,11 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	}
 	add(t.MountPoint, true, t.Inspected+" is a mount point, which can't be renamed", "move the data into a folder below it, and name that folder as the path")
 	add(t.Device, true, t.Inspected+" is a device, which can't be renamed", "restore it with 'pharos restore "+c.Dataset+"'")
+	if t.Mounts != "" {
+		all = append(all, t.MountObstacle())
+	}
+	add(t.Folder && c.Single, true, "the recovery point is a single file, but "+t.Inspected+" is a folder", "name the file as the path of its place")
+	add(t.File && !c.Single, true, "the recovery point is a folder, but "+t.Inspected+" is a file", "name the folder as the path of its place")
 	add(t.Unwritable != "", true, "the node can't write to "+t.Unwritable, "allow that for its user, and in ReadWritePaths of its service")
 	all = append(all, t.KeyObstacles(c)...)
 	add(t.Foreign, true, t.Inspected+" belongs to another user than the node", "run the node as the owner of the data directory")
@@ -148,6 +173,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	others := slices.DeleteFunc(strings.Fields(c.Owners), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
 	add(len(others) > 0, true, "the recovery point has files of "+words.Some(others)+" (user:group), but the node would restore them as its own",
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
+	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
 	if t.Server != nil {
 		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
 	}
@@ -172,6 +198,12 @@ func (t Destination) Warnings(c Choice) (all []string) {
 		all = append(all, "the version of the server is not checked, because an earlier release has made the base backup")
 	case t.Server == nil && c.Owners == "" && !t.Chown:
 		all = append(all, "the node restores all files as its own, and the recovery point of an earlier release does not list their owners")
+	}
+	if user := fmt.Sprint(" ", t.User, ":"); t.Server == nil && t.User != 0 && c.Owners != "" && !strings.Contains(" "+c.Owners, user) {
+		all = append(all, fmt.Sprintf("the restored files belong to %s (user:group), but %s to the user %d, who may not be able to use them", c.Owners, t.Inspected, t.User))
+	}
+	if t.Bound != "" {
+		all = append(all, "the mounts "+t.Bound+" go on showing the former data: mount them again after the run")
 	}
 	if t.Server != nil && len(t.Server.Linked) > 0 {
 		all = append(all, "the links "+words.Some(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)

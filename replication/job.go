@@ -57,6 +57,8 @@ type job struct {
 	saved      time.Time
 	savedPoint uint64
 
+	fittingKey string // the fingerprint of a key that fits the repository. Only the stream of a log uses it
+
 	surveyed bool // see knownDirection. Only runs use it
 	kills    int  // see runMark. Only runs use it
 }
@@ -299,7 +301,7 @@ func (j *job) status() Status {
 	if usage, used := j.meter.Usage(); used {
 		s.Usage = &Usage{j.cfg.Node, usage}
 	}
-	s.Lock = j.target.S3.Lock
+	s.Lock, s.Catalog = j.target.S3.Lock, nil
 	s.setDirection(j.orders.Direction)
 	from, to, _ := j.ends(s.Direction)                        // a run reports the error
 	s.Source, s.Target = cmp.Or(from.Name, from.Dir), to.Name // a path may be in no store

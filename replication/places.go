@@ -22,6 +22,14 @@ func (d Dataset) Places() []RestorePlace {
 	return d.Points.Places
 }
 
+// PlacesCopy returns Points.Copy, or nil.
+func (d Dataset) PlacesCopy() *Dataset {
+	if d.Points == nil {
+		return nil
+	}
+	return d.Points.Copy
+}
+
 // PlaceAt returns the place at a site, and whether there is any.
 func (d Dataset) PlaceAt(site string) (RestorePlace, bool) {
 	i := slices.IndexFunc(d.Places(), func(p RestorePlace) bool { return p.Site == site })

@@ -28,6 +28,9 @@ type Points struct {
 	Retention recovery.Retention
 	KeyFile   string         // see recovery.ReadKey
 	Places    []RestorePlace // at most one for each site
+	// Copy is the dataset whose folders are the places; nil if they are in no store. It follows a service, so a restore
+	// goes to its source, and does not move the source of the recovery points.
+	Copy *Dataset
 }
 
 // pointMethod stores a path as recovery points.
@@ -74,6 +77,9 @@ type pointRun struct {
 	progress *transfer.Progress
 	points   *recovery.Repository // nil until it is open
 	oldest   time.Time            // the start of the oldest base backup of a database, after expire
+	damaged  bool                 // its verification has found damage that no operator has accepted
+	// missesObjects reports that the listings of the retention lack a recovery point or a piece of the log.
+	missesObjects bool
 }
 
 // pointSource is the part of a pointRun that differs between paths, machines and databases.
@@ -85,20 +91,33 @@ type pointSource interface {
 // makePoint stores a recovery point and deletes the expired recovery points.
 func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSource) result {
 	var point recovery.Point
+	if s := r.job.status(); r.accept && s.Damage.open() {
+		r.job.report(func(s *State) { s.Damage = s.Damage.accepted() }) // not the damage that this run finds
+		// The operator may only have been told about the target, and not about the source.
+		r.accept = s.Suspect != nil || s.Lost
+	}
 	err := m.create(ctx, r)
 	if err == nil {
 		defer r.points.Close()
 		r.job.awaitLocks(ctx)
-		point, err = r.backup(ctx, source)
+		point, err = source.backup(ctx, r)
+	}
+	// Equal data is stored once, so a new recovery point shares the damage that its backup has found.
+	verifies := r.full || point.Machine != nil && point.Machine.FoundDamage()
+	if verifies {
+		point, err = m.verify(ctx, r, source, point, err)
 	}
 	warning := pointWarning(point)
 	if err == nil {
-		if err = source.expire(ctx, r); errors.Is(err, recovery.ErrNotFreed) { // another backup would not help
+		if err = m.expireListed(ctx, r, source); errors.Is(err, recovery.ErrNotFreed) { // another backup would not help
 			r.job.log.Warn("can't free space at the target", "error", err)
 			warning, err = joinReasons(warning, "warning: "+err.Error()), nil
 		}
 	} else if r.points != nil && errors.Is(err, store.ErrFull) {
-		_ = source.expire(ctx, r) // a shorter retention must take effect, if there is room for that
+		_ = m.expireListed(ctx, r, source) // a shorter retention must take effect, if there is room for that
+	}
+	if r.missesObjects && !verifies && err == nil { // only a verification names the states that are lost
+		point, err = m.verify(ctx, r, source, point, nil)
 	}
 	if errors.Is(err, recovery.ErrDamaged) {
 		err = r.job.causeOf(ctx, err)
@@ -106,7 +125,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	return result{
 		err: err, warning: warning, completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
 		retryBlocked: r.points == nil, // a lost repository may return
-		unverified:   point.Suspect != nil,
+		unverified:   point.Suspect != nil || r.full && r.damaged,
 	}
 }
 
@@ -120,6 +139,9 @@ func pointWarning(p recovery.Point) string {
 	}
 	if text := p.DependencyText(); text != "" {
 		all = append(all, "warning: "+text)
+	}
+	if p.ServerNeeds != "" {
+		all = append(all, "warning: only --dsn-file can restore this dump, into a server with "+p.ServerNeeds)
 	}
 	if text := machineWarning(p.Machine); text != "" {
 		all = append(all, text)
@@ -138,9 +160,14 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 	if err != nil {
 		return err
 	}
-	o.Folder = filepath.Join(r.job.cfg.Folder, "recovery", m.Name, r.job.target.Name)
+	o.Folder = m.cacheFolder(r.job)
 	o.Clock, o.Held, o.Restores = r.job.clock, r.job.isHeld, r.job.status().recentBranches()
+	o.Damaged = func(p recovery.Point) bool { return r.job.status().Damage.of(m.timeOf(p)) != "" }
 	return r.openRepository(ctx, o)
+}
+
+func (m pointMethod) cacheFolder(j *job) string {
+	return filepath.Join(j.cfg.Folder, "recovery", m.Name, j.target.Name)
 }
 
 // store makes a recovery point and notes it in the state, also if a later step of the run fails.
@@ -162,28 +189,6 @@ func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Po
 func (m pointMethod) options(target objects.Place) (recovery.Options, error) {
 	key, err := recovery.ReadKey(m.Points.KeyFile)
 	return recovery.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
-}
-
-// backup makes a recovery point. A full run also verifies it, and so does a run that found damage: equal data is stored once,
-// so the new recovery point shares the damage.
-func (r *pointRun) backup(ctx context.Context, source pointSource) (recovery.Point, error) {
-	point, err := source.backup(ctx, r)
-	if err != nil || !r.full && (point.Machine == nil || !point.Machine.FoundDamage()) {
-		return point, err
-	}
-	repairs := 1
-	if point.Machine != nil { // a lost list hides the damage below it, and a disk has two levels of lists
-		repairs = 3
-	}
-	full := *r
-	full.full = true
-	for err = r.points.Verify(ctx, point, r.progress); errors.Is(err, recovery.ErrDamaged) && repairs > 0; repairs-- {
-		if point, err = source.backup(ctx, &full); err != nil { // it stores the damaged blocks again
-			break
-		}
-		err = r.points.Verify(ctx, point, r.progress)
-	}
-	return point, err
 }
 
 // longestVerifyRetry is the longest pause between attempts to verify recovery points.
@@ -273,18 +278,37 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	if s.list, err = s.ReadablePoints(ctx, skipDamaged); err != nil {
 		s.Close()
 	}
-	if m.traits().hasLog {
-		recovery.DateByEnd(s.list)
-	}
+	m.date(s.list)
 	return s, err
+}
+
+// date gives base backups the times by which operators choose them.
+func (m pointMethod) date(points []recovery.Point) {
+	if m.traits().hasLog {
+		recovery.DateByEnd(points)
+	}
+}
+
+// timeOf returns the time of a recovery point after date.
+func (m pointMethod) timeOf(p recovery.Point) time.Time {
+	if m.traits().hasLog {
+		return p.End
+	}
+	return p.Time
 }
 
 func (m pointMethod) restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
 	stored, err := m.open(ctx, from, skipDamaged)
-	if err == nil {
-		stored.Close()
+	if err != nil {
+		return Restorable{}, err
 	}
-	return Restorable{Points: stored.list}, err
+	defer stored.Close()
+	state, err := m.state(ctx, stored)
+	if err != nil && skipDamaged != nil { // a restore does not need the state
+		skipDamaged(fmt.Errorf("can't read the result of the last verification: %w", err))
+		err = nil
+	}
+	return Restorable{Points: stored.list, Lost: state.Damage.lost(stored.list)}, err
 }
 
 // RestoredFiles is the result of a restore of a recovery point.
@@ -306,8 +330,9 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.
 		return Restored{}, err
 	}
 	defer stored.Close()
+	state, _ := m.state(ctx, stored) // without it, the restore still finds the damage of its own data
 	point, err := m.choose(stored, r)
-	if err != nil {
+	if err = cmp.Or(err, state.Damage.checkNotLost(stored.list, point, r.At)); err != nil {
 		return Restored{}, err
 	}
 	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: r.To, Prefix: m.relative(r.Prefix), Overwrite: r.Overwrite}, p)
@@ -325,6 +350,9 @@ func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Poi
 	if len(stored.list) == 0 {
 		return recovery.Point{}, fmt.Errorf("%w: see 'pharos replication status %s'", recovery.ErrNone, m.Name)
 	}
+	if err := checkPast(r.At, stored.list); err != nil {
+		return recovery.Point{}, err
+	}
 	i := recovery.Latest(stored.list)
 	if !r.At.IsZero() {
 		i = recovery.Select(stored.list, r.At)
@@ -336,6 +364,23 @@ func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Poi
 		r.Selected(stored.list[i], stored.list[i+1:])
 	}
 	return stored.list[i], nil
+}
+
+// checkPast returns an error for a time in the future, which is mostly one of another zone. It would select the latest
+// state. A wrong clock may have dated a recovery point there.
+func checkPast(at time.Time, points []recovery.Point) error {
+	const clocksDiffer = 5 * time.Second
+	dated := func(p recovery.Point) bool { return !p.Time.Before(at.Add(-time.Second)) }
+	if time.Until(at) < clocksDiffer || slices.ContainsFunc(points, dated) {
+		return nil
+	}
+	return &TimeError{fmt.Errorf("found %s UTC, which is in the future: %s. A time without an offset is in UTC", utcSecond(at), presentTime())}
+}
+
+// presentTime returns a text such as "it is 2026-12-17 13:05:10 UTC now, and this host has the zone CET".
+func presentTime() string {
+	now := time.Now()
+	return fmt.Sprintf("it is %s UTC now, and this host has the zone %s", utcSecond(now), now.Format("MST"))
 }
 
 // orLatest returns t, or a time after the latest recovery point if t is zero.

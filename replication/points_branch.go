@@ -69,6 +69,17 @@ func (r *Replicator) Restored(ctx context.Context, c Choice, site string, since 
 	return order, nil
 }
 
+// AcceptRestored orders a run of a copy whose source was restored, and returns the number of the order for RunResult. That
+// run moves any number of objects at its target to the trash.
+func (r *Replicator) AcceptRestored(ctx context.Context, dataset, target string) (order uint64, err error) {
+	err = r.Order(ctx, dataset, target, func(o *Orders) {
+		o.Run++
+		o.Full, o.Accept, o.Discard = false, true, false
+		order = o.Run
+	})
+	return order, err
+}
+
 // holds has the states that restores on any node need.
 type holds struct{ choices atomic.Pointer[[]Choice] }
 

@@ -22,6 +22,10 @@ type PointState struct {
 	Lost bool `json:"points_lost,omitempty"`
 	// Suspect is the change of the latest recovery point if it exceeds max_change; else nil.
 	Suspect *recovery.Change `json:"suspect,omitempty"`
+	// Catalog has the times of the recovery points that the target must have, so that lost ones can be named.
+	Catalog []time.Time `json:"catalog,omitempty"`
+	// Damage is the result of the last verification; nil if it has found none.
+	Damage *Damage `json:"damage,omitempty"`
 	// Branches are the times at which the source was replaced by restored data.
 	Branches []time.Time `json:"branches,omitempty"`
 	// Restored is the last of them until a recovery point follows it. That point is never suspect.
@@ -36,6 +40,9 @@ const lostReason = "the recovery points have disappeared from the target"
 
 // ChangeText describes the change of a suspect recovery point.
 func ChangeText(c *recovery.Change) string {
+	if c.Replaced {
+		return "it is of another server than the base backup of " + utcSecond(c.Good)
+	}
 	amount := words.Bytes(float64(c.Bytes)) + " of " + words.Bytes(float64(c.OfBytes))
 	if c.Files > 0 {
 		amount = fmt.Sprintf("%s of %s files (%s)", words.Thousands(c.Files), words.Thousands(c.OfFiles), amount)
@@ -141,6 +148,8 @@ func (s *Status) showPoints() {
 		s.Condition, s.Reason, s.CompleteTo = Blocked, lostReason, time.Time{}
 	case s.Suspect != nil && s.Condition == InSync:
 		s.Condition, s.Reason = Suspect, ChangeText(s.Suspect)
+	case s.Damage.open() && s.Condition == InSync:
+		s.Reason = "last verification: " + s.Damage.String()
 	}
 }
 
@@ -149,10 +158,15 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 	if s.Suspect == nil || s.Lost || s.Versions.Hidden != nil {
 		return policy.AlarmStatus{}
 	}
-	return policy.AlarmStatus{
+	a := policy.AlarmStatus{
 		Code: policy.AlarmPointSuspect, Stage: 1, Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
 		Title:  fmt.Sprintf("the source of %s may be damaged", s.Dataset),
 		Detail: ChangeText(s.Suspect) + ", more than max_change",
 		Advice: "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
 	}
+	if s.Suspect.Replaced {
+		a.Title, a.Detail = fmt.Sprintf("another server has taken the place of %s", s.Dataset), "the new base backup is suspect: "+ChangeText(s.Suspect)
+		a.Advice = "The former server stays the latest state. Restore it, or accept the new one with '" + s.AcceptCommand() + "'"
+	}
+	return a
 }

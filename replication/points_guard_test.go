@@ -28,13 +28,16 @@ type guardBench struct {
 	stop   func()
 }
 
-func newGuardBench(t *testing.T) *guardBench {
+func newGuardBench(t *testing.T, changes ...func(*Dataset)) *guardBench {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
 	r, source := newPointRig(t)
 	d := r.dataset
 	d.Incremental, d.MaxChange = Every(time.Hour), 0.2
+	for _, change := range changes {
+		change(&d)
+	}
 	cfg := Config{Active: true, Signers: signers("a", "b"), Folder: t.TempDir(), Datasets: []Dataset{d}}
 	b := &guardBench{bench: &bench{cluster: &fakeCluster{}, cfg: cfg}, pointRig: r, t: t, source: source}
 	b.write("good")

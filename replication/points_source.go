@@ -13,7 +13,9 @@ import (
 )
 
 // Movable reports whether the source is a path or a machine that can move to the places of the dataset. Its Direction names a site.
-func (d Dataset) Movable() bool { return len(d.Places()) > 0 && !d.traits().hasLog }
+func (d Dataset) Movable() bool {
+	return len(d.Places()) > 0 && !d.traits().hasLog && d.PlacesCopy() == nil
+}
 
 // hasDirection reports whether a Direction can change the source.
 func (d Dataset) hasDirection() bool { return d.traits().sourceIsStore || d.Movable() }

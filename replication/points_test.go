@@ -84,7 +84,7 @@ func TestRecoveryPoints(t *testing.T) {
 	if err := r.do(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if r.progress.DoneObjects.Load() != 3 { // the second run reads, then verifies
+	if r.progress.DoneObjects.Load() != 2 { // the second run reads the file again
 		t.Errorf("%d files are done", r.progress.DoneObjects.Load())
 	}
 	before := r.points(t)

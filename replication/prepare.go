@@ -14,6 +14,8 @@ import (
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/safepath"
+	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // MaxRestores is the number of datasets that a node restores at the same time for runs of plans, and for each drill.
@@ -61,6 +63,39 @@ func (d Dataset) openChosen(ctx context.Context, c Choice) (stored storedPoints,
 	return stored, i, err
 }
 
+// Try opens a state as Fetch does, and looks for all objects that it needs by their names. It writes nothing.
+func (d Dataset) Try(ctx context.Context, c Choice) error {
+	d = d.AsOf(c.AsOf)
+	stored, i, err := d.openChosen(ctx, c)
+	if err != nil {
+		return d.explain(ctx, c.Store, err)
+	}
+	defer stored.Close()
+	if db, is := d.method().(databaseMethod); is {
+		_, err = db.chosenLog(ctx, stored, i, c)
+	}
+	if err == nil {
+		err = stored.Check(ctx, stored.list[i])
+	}
+	return d.explain(ctx, c.Store, err)
+}
+
+// IsTransient reports whether an error only means that a store has not answered.
+func IsTransient(err error) bool {
+	return errors.Is(err, store.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// IsDamage reports whether an error means that a store lacks data of a backup, or has altered it.
+func IsDamage(err error) bool { return errors.Is(err, recovery.ErrDamaged) }
+
+// RecordFolder is the name of the records and the trash in a place that is also a store.
+const RecordFolder = store.Folder
+
+// NotRestored returns the patterns of the files that the recovery points lack, or the copy from which they are made.
+func (d Dataset) NotRestored() []string {
+	return words.Each(slices.Concat(d.Exclude, cmp.Or(d.PlacesCopy(), new(Dataset)).Exclude), exclude.Pattern.String)
+}
+
 func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
 	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
@@ -68,9 +103,13 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Pr
 	}
 	defer stored.Close()
 	if db, is := d.method().(databaseMethod); is {
-		return db.fetch(ctx, stored, stored.list[i], c, dir, p)
+		return db.fetch(ctx, stored, i, c, dir, p)
 	}
-	return fetchFiles(ctx, stored, stored.list[i], dir, p)
+	o := recovery.RestoreOptions{To: dir, Overwrite: true}
+	if d.PlacesCopy() != nil { // a file that looks like a copy would be deleted again, because the other stores lack it
+		o.Without = store.CopyAttributes()
+	}
+	return fetchFiles(ctx, stored, stored.list[i], o, p)
 }
 
 // Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
@@ -109,8 +148,8 @@ func (d Dataset) replacedBy(dir string) string {
 	return ""
 }
 
-func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, dir string, p *transfer.Progress) (Prepared, error) {
-	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: dir, Overwrite: true}, p)
+func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, o recovery.RestoreOptions, p *transfer.Progress) (Prepared, error) {
+	files, err := stored.Restore(ctx, point, o, p)
 	if err != nil {
 		return Prepared{}, err
 	}
@@ -119,7 +158,7 @@ func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, 
 	case len(files.Damaged) > 0:
 		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, recovery.ErrDamaged, words.Some(files.Damaged))
 	case len(files.Failed)+len(files.Conflicts) > 0:
-		return Prepared{}, fmt.Errorf("can't write to %s: %s", dir, words.Some(append(words.Each(files.Failed, failure), files.Conflicts...)))
+		return Prepared{}, fmt.Errorf("can't write to %s: %s", o.To, words.Some(append(words.Each(files.Failed, failure), files.Conflicts...)))
 	}
 	result := Prepared{LastCommit: point.Time, Size: point.Size, Files: point.Files}
 	result.warn(strings.Replace(pointWarning(point), "warning: ", "", 1))
@@ -129,35 +168,49 @@ func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, 
 	return result, nil
 }
 
-func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, base recovery.Point, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
-	state, err := m.state(ctx, stored)
+// chosenLog returns the state of a database, or an error if a piece of the log is missing that a choice needs.
+func (m databaseMethod) chosenLog(ctx context.Context, stored storedPoints, i int, c Choice) (State, error) {
+	state, _, err := m.traceLog(ctx, stored, c.Until, c.Point)
+	if err != nil {
+		return state, err
+	}
+	base := stored.list[i]
+	switch end := stateFor(c.Until, stored.list, state).endFor(base.End); {
+	case base.Damage != "":
+		return state, fmt.Errorf("in %s, %s: see 'pharos backup list %s'", c.Store, base.DamageText(), m.Name)
+	case end.Time.Before(c.Until) && end.Time.Before(state.storedEnd().Time) && !end.Time.IsZero():
+		return state, fmt.Errorf("the log of %s in %s has a gap: restore to %s or earlier with --at", m.Name, c.Store, utcSecond(end.Time))
+	}
+	return state, nil
+}
+
+func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, i int, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
+	state, err := m.chosenLog(ctx, stored, i, c)
 	if err != nil {
 		return Prepared{}, err
 	}
+	base, known := stored.list[i], stateFor(c.Until, stored.list, state)
 	p.Found(0, base.Size)
 	content, end := stored.readBase(ctx, base, p, func() {})
-	r := dblog.Restore{Base: content, Size: base.Size, Position: base.Position, To: dir, Progress: p.Advance}
+	r := dblog.Restore{Base: content, Size: base.Size, Position: base.Position, To: dir, Progress: p.Advance, Needs: known.endFor(c.Until).Position}
 	if !c.WholeLog {
 		r.At = c.Until
 	}
 	done, err := dblog.Fetch(ctx, m.db.Engine, logAt(stored.Options()), r, m.replacedBy(dir))
-	if errors.Is(err, dblog.ErrMissing) {
-		err = fmt.Errorf("the log of %s in %s has a gap (%w): restore to an earlier time with --at", m.Name, c.Store, err)
-	}
 	if damage := end(); err != nil {
 		return Prepared{}, cmp.Or(damage, err)
 	}
 	size, _ := safepath.Size(ctx, dir) // it is only shown
 	result := Prepared{LastCommit: done.LastCommit, Size: size}
 	var log RestoredDatabase
-	switch log.check(done, c.Until, stateFor(c.Until, stored.list, state)); log.Log {
+	switch log.check(done, c.Until, known); log.Log {
 	case LogPartial:
 		return Prepared{}, fmt.Errorf("the log of %s in %s has a gap: found it up to %s, expected %s: restore to an earlier time with --at",
 			m.Name, c.Store, utcSecond(latest(result.LastCommit, base.End)), utcSecond(c.Until))
 	case LogUnverified:
 		result.warn("the end of the log is not verified, so a gap would not be noticed: check the latest data")
 	}
-	result.warn(words.Prefix("the data may be inexact: ", joinReasons(state.inexactBetween(base.Start(), latest(c.Until, result.LastCommit)), base.Inexact)))
+	result.warn(words.Prefix("the data may be inexact: ", joinReasons(state.inexactBetween(base.Start(), latest(c.Until, result.LastCommit)), base.Inexact, done.Inexact)))
 	if done.Unlogged {
 		result.warn("unlogged tables are empty")
 	}

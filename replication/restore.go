@@ -78,6 +78,8 @@ func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *transfer.Prog
 type Restorable struct {
 	Points []recovery.Point `json:"points"`           // the latest first
 	Ranges []Range          `json:"ranges,omitempty"` // of a database
+	// Lost are the times of the recovery points that the last verification has missed.
+	Lost []time.Time `json:"lost,omitempty"`
 	// Changes has an element for each of Points, if they were asked for: see Dataset.Changes.
 	Changes []*recovery.Change `json:"changes,omitempty"`
 }
@@ -85,8 +87,7 @@ type Restorable struct {
 // Restorable returns the recovery points in a store, by default in the first target. For objects it returns ErrNoPoints.
 // After an attack, the error is a *Hidden.
 //
-// If skipDamaged is not nil, damage to the list of recovery points is passed to it instead of being an error. A running node
-// must pass nil: see recovery.Repository.ReadablePoints.
+// Damage to the list of recovery points is passed to skipDamaged, which may be nil.
 func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error) {
 	if d.IsPattern() {
 		return Restorable{}, fmt.Errorf("found %s, which has a pattern: expected %[1]s.MACHINE, as in 'pharos replication status'", d.Name)
@@ -111,7 +112,7 @@ func (d Dataset) Changes(ctx context.Context, from string, points []recovery.Poi
 	if err != nil {
 		return nil, err
 	}
-	stored, err := m.open(ctx, from, func(error) {}) // Restorable has reported the damage
+	stored, err := m.open(ctx, from, nil) // Restorable has reported the damage
 	if err != nil {
 		return nil, err
 	}

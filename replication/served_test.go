@@ -48,7 +48,9 @@ func TestServedDirectories(t *testing.T) {
 // The vault is a directory of the node b. The host of the test has the same path, with nothing in it.
 func TestVaultIsOnePlace(t *testing.T) {
 	vault := Location{Name: "vault", Settings: Settings{Dir: t.TempDir(), Node: "b", Site: "two"}, Prefix: "db/"}
-	address := func(host byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), 1) }
+	address := func(host byte) netip.AddrPort {
+		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), 1)
+	}
 	cfg := Config{
 		Node: "a", Site: "one", Active: true, Signers: signers("a", "b"), Stores: map[string]Settings{},
 		Nodes:    []Node{{Name: "a", Site: "one", Address: address(1)}, {Name: "b", Site: "two", Address: address(2)}},

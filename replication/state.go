@@ -92,7 +92,7 @@ type State struct {
 // Brief returns the status with the first keys of each list, for the reports to other nodes.
 func (s Status) Brief() Status {
 	s.Findings, s.Failed, s.Unverified = s.Findings.Brief(), s.Failed.Brief(), s.Unverified.Brief()
-	s.Remainder = nil
+	s.Remainder, s.Damage = nil, s.Damage.brief()
 	return s
 }
 
@@ -153,6 +153,8 @@ type Status struct {
 	Awaited []Awaited `json:"awaited,omitempty"`
 	// Keys are the nodes with a key for recovery points; nil if the dataset has none.
 	Keys []KeyHolder `json:"keys,omitzero"`
+	// Drilled is the start of the last drill that has restored from the target and passed; zero if there is none.
+	Drilled time.Time `json:"drilled,omitzero"`
 	// Slot is the replication slot of a database; nil if its engine has none, or if this node has not checked it.
 	Slot *dblog.Slot `json:"slot,omitempty"`
 	// Lock is the configured lock of recovery points.

@@ -38,7 +38,8 @@ func TestPrintedTimesOfDatabase(t *testing.T) {
 	if got := all[0].String(); got != "2026-12-17 03:00:10.3 to 2026-12-17 03:00:10.9" {
 		t.Errorf("a range within a second is %s", got)
 	}
-	for _, gap := range []time.Time{at(12_000), at(60_100), at(59_000)} {
+	all = append(all, Range{at(100_000), at(110_000)})
+	for _, gap := range []time.Time{at(12_000), at(60_100), at(59_000), at(91_000)} {
 		if checkRange(all, intoRange(all, gap)) == nil {
 			t.Errorf("%v is in the gap, but was not refused", gap)
 		}

@@ -24,6 +24,9 @@ const (
 	partAttribute   = "user.pharos.part" // size of the first part of a multipart upload
 )
 
+// CopyAttributes returns the extended attributes that mark a file in a directory as a copy.
+func CopyAttributes() []string { return []string{recordAttribute, headerAttribute, partAttribute} }
+
 // statePrefix begins the ETag of a file that another program wrote or changed. The rest is its size and times.
 const statePrefix = "~"
 

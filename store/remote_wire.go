@@ -12,6 +12,7 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"syscall"
 	"time"
 )
 
@@ -79,6 +80,7 @@ var errorKinds = []struct {
 	{"read-only", ErrReadOnly},
 	{"unavailable", ErrUnavailable},
 	{"not-found", ErrNotFound},
+	{"io", syscall.EIO}, // a bad sector is damage
 }
 
 func objectReply(o Object) reply {

@@ -29,8 +29,8 @@ func (a *app) backupRunCmd() *cobra.Command {
 		Use:   "run DATASET",
 		Short: "Make a backup now",
 		Long: `Make a backup now, and show the progress. Ctrl-C ends only the display.
---accept accepts a change of more than max_change, an empty source, or the loss
-of the backups at the target. It needs the role approve.
+--accept accepts a change of more than max_change, an empty source, another
+server, or damage and loss of backups at the target. It needs the role approve.
 
 Exit codes: 0 the backup is complete · 1 failed, blocked, suspect or interrupted.`,
 		Example: "  pharos backup run documents",
@@ -46,12 +46,14 @@ func (a *app) backupVerifyCmd() *cobra.Command {
 	order := api.ReplicationOrder{Action: "run", Full: true}
 	cmd := &cobra.Command{
 		Use:   "verify DATASET",
-		Short: "Make a backup, and read all its data back from the store",
-		Long: `Make a backup, and read all its data back from the store. That includes the data
-that it shares with earlier backups. Damaged data is stored again from the
-source. 'pharos drill' also proves that a backup starts.
+		Short: "Make a backup, and read all backups back from the store",
+		Long: `Make a backup, and read all backups and the log of a database back from the
+store. The command names each state that can no longer be restored. Damaged data
+is stored again if the source still has it. 'pharos drill' also proves that a
+backup starts.
 
-Exit codes: 0 verified · 1 failed, blocked, suspect or interrupted.`,
+Exit codes: 0 verified · 1 damage was found, also if it is repaired, or the run
+failed, is blocked, suspect or interrupted.`,
 		Example: "  pharos backup verify documents",
 		Args:    requireArgs("DATASET"),
 		RunE: func(cmd *cobra.Command, args []string) error {

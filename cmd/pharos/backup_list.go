@@ -24,8 +24,8 @@ func (a *app) backupListCmd() *cobra.Command {
 		Use:   "list [DATASET]",
 		Short: "List the datasets with backups, or the times to which one can be restored",
 		Long: `List the states to which a dataset can be restored, the latest first. SENT is
-the size of the changes since the one before. A full run verifies a recovery
-point: it reads all data back from the target. Each TIME selects its own recovery
+the size of the changes since the one before. A full run verifies all recovery
+points: it reads them back from the target. Each TIME selects its own recovery
 point with --at. A database can be restored to any time in the ranges below the
 list, and TIME is the end of a base backup. For a machine, READ is the amount
 that was read from its disks, and STATE says whether its guest was frozen.
@@ -80,16 +80,24 @@ func (p *page) backups(all []replication.Status) {
 		p.linef("No dataset has backups: see docs/recovery.md.")
 		return
 	}
-	t := newTable("", "DATASET", "STORE", "STATE", "LATEST (UTC)")
+	t := newTable("", "DATASET", "STORE", "STATE", "LATEST (UTC)", "LAST DRILL")
 	for _, s := range all {
 		latest := cs(yellow, "none yet")
 		if !s.CompleteTo.IsZero() {
 			latest = c(s.CompleteTo.UTC().Format(time.DateTime) + ", " + ago(time.Now(), s.CompleteTo))
 		}
-		t.add(c(s.Dataset), c(s.Target), cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition)), latest)
+		t.add(c(s.Dataset), c(s.Target), cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition)), latest, lastDrill(s))
 	}
 	p.table(t)
 	p.linef("For all times that can be restored: pharos backup list %s", all[0].Dataset)
+}
+
+// lastDrill says when a drill has restored a dataset from its store.
+func lastDrill(s replication.Status) cell {
+	if s.Drilled.IsZero() {
+		return cs(yellow, "never restored")
+	}
+	return c("restored " + ago(time.Now(), s.Drilled))
 }
 
 func (a *app) warnOfDamage(damage error) {
@@ -113,6 +121,9 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 	if found.Changes != nil {
 		amount = "CHANGED"
 	}
+	if len(found.Lost) > 0 {
+		defer p.linef("Lost from the store: %s", strings.Join(words.Each(found.Lost, recovery.FormatTime), ", "))
+	}
 	if len(points) > 0 && points[0].Machine != nil {
 		p.machinePoints(found, amount, now)
 		return
@@ -125,6 +136,8 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 	for i, one := range points {
 		state := c("-")
 		switch {
+		case one.Damage != "":
+			state = cs(red, "damaged: "+one.Damage)
 		case one.Suspect != nil:
 			state = cs(red, "suspect: "+replication.ChangeText(one.Suspect))
 		case one.Time.After(now.Add(time.Minute)):
@@ -185,6 +198,9 @@ func (p *page) machinePoints(found replication.Restorable, amount string, now ti
 }
 
 func machineStates(one recovery.Point, now time.Time) (states []cell) {
+	if one.Damage != "" {
+		states = append(states, cs(red, "damaged: "+one.Damage))
+	}
 	if one.Suspect != nil {
 		states = append(states, cs(red, "suspect: "+replication.ChangeText(one.Suspect)))
 	}

@@ -171,12 +171,13 @@ func (a *app) replicationRunCmd() *cobra.Command {
 --dry-run lists the changes instead: "+" is copied, "*" overwritten, "-" deleted.
 --accept applies the overwrites and deletes that block the dataset, once.
 For recovery points, it accepts a change of more than max_change, an empty
-source, or the loss of the recovery points at the target.
+source, another server, or damage and loss of recovery points at the target.
 
 Objects that another program wrote to a target are kept, also with --accept.
 'pharos replication status DATASET' lists them. --discard gives them up, once:
 they are overwritten or deleted like copies, and go to the trash. So do the
-versions that lost a conflict in a dataset that follows a service.
+versions that lost a conflict in a dataset that follows a service. For a machine
+that no longer exists, --discard deletes all its recovery points.
 --accept and --discard need the role approve.
 
 Exit codes: 0 everything was copied to the ordered targets · 1 failed, blocked,

@@ -121,6 +121,9 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 		}
 		p.samples(lines, s.Failed.Count)
 	}
+	if s.Damage != nil {
+		p.damage(s)
+	}
 	if s.Arrived != nil {
 		p.linef("  %s arrived late from %s, after the service had left it:", words.Count(s.Arrived.Count, "file"), s.Target)
 		p.samples(s.Arrived.First, s.Arrived.Count)
@@ -151,6 +154,17 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 	if len(s.Pending) > 0 {
 		p.linef("  %s pending:", words.Count(s.Overwrites+s.Deletes, "change"))
 		p.samples(s.Pending, s.Overwrites+s.Deletes)
+	}
+}
+
+// damage prints the result of a verification.
+func (p *page) damage(s replication.Status) {
+	p.linef("  the verification of %s UTC has found damage in %s:", s.Damage.Found.UTC().Format(time.DateTime), s.Target)
+	for _, line := range s.Damage.Lines() {
+		p.verbatimf("  ! %s", line)
+	}
+	if !s.Damage.Accepted {
+		p.linef("  %s", s.DamageAdvice())
 	}
 }
 

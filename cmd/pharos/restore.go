@@ -80,6 +80,9 @@ func (a *app) restoreCmd() *cobra.Command {
 				run.Dataset, run.At, run.AsOf = strings.Join(args, ""), r.At, versions
 				return a.restoreInPlace(cmd.Context(), run)
 			}
+			if err := checkSameDay(at, r.At, time.Now()); err != nil {
+				return err
+			}
 			cfg, err := a.replicationConfig(cmd.Context(), path)
 			if err != nil {
 				return err
@@ -220,6 +223,9 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 
 // warnOfPoint prints the reasons why the files of a recovery point may not work.
 func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
+	if p.Damage != "" {
+		a.errPage().linef("Warning: %s.", safe(p.DamageText()))
+	}
 	if c := p.Suspect; c != nil {
 		a.errPage().linef("Warning: recovery point %s is suspect: %s.\nFor the last good one, use --at %q",
 			recovery.FormatTime(p.ShownTime()), replication.ChangeText(c), c.Good.UTC().Format(time.DateTime))
@@ -351,6 +357,9 @@ func conflictError(n int, noun string, first []string) error {
 func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine string) error {
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored the base backup of %s and the log after it.", recovery.FormatTime(result.Base))
+		if result.Replaced {
+			p.linef("Later backups are of another server, and were left out. To restore one of them, name its time with --at.")
+		}
 		if !result.LogEnd.IsZero() {
 			p.linef("The log is complete to %s. Later transactions may be missing.", result.LogEnd.UTC().Format(time.DateTime))
 		}
@@ -373,7 +382,7 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 	})
 	inexact := ""
 	if result.Inexact != "" {
-		inexact = "the restored data may not be exact, so check it. During the backup: " + string(safe(result.Inexact))
+		inexact = "the restored data may not be exact, so check it: " + string(safe(result.Inexact))
 	}
 	switch {
 	case err != nil, result.Log != replication.LogPartial && inexact == "":

@@ -62,6 +62,20 @@ func parseTime(flag, text string, now time.Time) (time.Time, error) {
 	return time.Time{}, usagef("--%s: found %q, expected a time in UTC such as \"2026-12-17 16:01:59\", or with an offset such as 2026-12-17T17:01:59+01:00, or \"2 hours ago\"", flag, text)
 }
 
+// checkSameDay returns an error if a time of day has become yesterday's, although it may be today's in a zone east of UTC.
+// It is for commands that ask no question.
+func checkSameDay(text string, at, now time.Time) error {
+	const largestOffset = 14 * time.Hour
+	today := at.AddDate(0, 0, 1)
+	if !timeOfDay.MatchString(text) || at.Day() == now.In(at.Location()).Day() || today.Sub(now) > largestOffset {
+		return nil
+	}
+	return usagef("--at: found %s, which is in the future: it is %s UTC now, and this host has the zone %s. Add your offset, or write %q for yesterday",
+		text, now.UTC().Format(time.DateTime), now.Format("MST"), at.UTC().Format(time.DateTime))
+}
+
+var timeOfDay = regexp.MustCompile(`^\s*\d+:`)
+
 // lastOccurrence returns the last time until a limit that has the time of day of clock, in its zone.
 func lastOccurrence(clock, limit time.Time) time.Time {
 	year, month, day := limit.In(clock.Location()).Date()

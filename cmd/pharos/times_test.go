@@ -34,6 +34,16 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
+func TestWallClockOfAnotherZoneIsRefused(t *testing.T) {
+	now := time.Date(2026, 12, 17, 13, 10, 0, 0, time.UTC)
+	for text, refused := range map[string]bool{"14:05": true, "14:05+01:00": false, "13:05": false, "02:00": false, "2026-12-16 14:05": false, "23 hours ago": false} {
+		at, _ := parseTime("at", text, now)
+		if err := checkSameDay(text, at, now); (err != nil) != refused {
+			t.Errorf("%s: found %v", text, err)
+		}
+	}
+}
+
 func TestRelativeTimes(t *testing.T) {
 	now := time.Date(2026, 12, 17, 16, 0, 0, 0, time.UTC)
 	for text, want := range map[string]time.Time{

@@ -36,6 +36,8 @@ func newListing(found replication.Restorable, read time.Time) listing {
 // pointState returns the most important statement about a recovery point.
 func pointState(p recovery.Point, now time.Time) (string, policy.Severity) {
 	switch {
+	case p.Damage != "":
+		return "damaged: " + p.Damage, policy.Critical
 	case p.Suspect != nil:
 		return "suspect: " + replication.ChangeText(p.Suspect), policy.Critical
 	case p.Time.After(now.Add(time.Minute)):

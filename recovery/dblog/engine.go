@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/recovery"
 )
 
 const (
@@ -41,6 +42,7 @@ type Server interface {
 	Restore(ctx context.Context, r Restore) (Replayed, error)
 
 	preparer
+	tracer
 }
 
 // engines has the constructor of the Server of each engine.
@@ -107,6 +109,8 @@ type Replayed struct {
 	Start   string // the command that starts the restored server; empty if that is running
 	End     Mark   // of the log that was read, with the time of its last transaction if it has one
 	Reached bool   // the log continues beyond Restore.At
+	// Inexact is the reason why the log may have been cut too early for Restore.At; empty if none is known.
+	Inexact string
 	// LastCommit is the time of the last transaction that Fetch has found until Restore.At; zero if the log has none.
 	LastCommit time.Time
 	// Events is the number of scheduled events of MariaDB that the restore has disabled.
@@ -125,6 +129,20 @@ type Restore struct {
 	DSNFile  string
 	At       time.Time       // later transactions are left out; zero: all of the log is used
 	Progress func(bytes int) // called for each part of the log
+	// Needs is the position before which a damaged piece is an error, unless At is reached; "" if it is not known.
+	Needs string
+}
+
+// blockedBy returns the error at which a replay has ended if that is damage which the restore needs, else nil.
+func (r Restore) blockedBy(gap error, done Replayed) error {
+	complete := done.Reached || r.Needs != "" && done.End.Position >= r.Needs
+	if complete || !errors.Is(gap, recovery.ErrDamaged) {
+		return nil
+	}
+	if done.End.Time.IsZero() {
+		return gap
+	}
+	return fmt.Errorf("%w: restore to a time before %s", gap, done.End.Time.UTC().Format(time.DateTime))
 }
 
 // Slot is the state of a replication slot, which retains the log on the server until it is stored.
@@ -153,9 +171,13 @@ type BaseBackup struct {
 	Method string
 	// Version is the major version of the server, such as 15 or 10.11.
 	Version string
+	// Server identifies the data directory of MariaDB by the time at which it was set up. PostgreSQL has that in Position.
+	Server string
 	// Inexact names the tables that the backup may not have exactly; empty if there are none.
 	Inexact string
-	stop    func()
+	// ServerNeeds is the setting without which no server can load a dump; empty if there is none.
+	ServerNeeds string
+	stop        func()
 }
 
 // EndPosition returns the position up to which a restore needs the log, when the backup is complete.

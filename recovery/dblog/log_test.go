@@ -103,7 +103,7 @@ func TestPlantedNameIsNoLog(t *testing.T) {
 	if err := errors.Join(l.Add(t.Context(), Piece{"s", 0, 4}, []byte("good")), os.WriteFile(planted, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if end, err := l.last(t.Context(), "s", 4); !errors.Is(err, recovery.ErrDamaged) {
+	if end, err := l.last(t.Context(), "s", 4); end != 4 || err != nil {
 		t.Errorf("the stream resumes at %d, %v", end, err)
 	}
 	if covered, err := l.Covers(t.Context(), position("s", 0), 50); covered || !errors.Is(err, recovery.ErrDamaged) {

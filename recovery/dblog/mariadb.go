@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -56,6 +57,7 @@ type binlog struct {
 	markFile  string
 	markAt    uint64
 	completed bool // a mark was reached
+	clock     serverClock
 }
 
 // Stream stores the log until ctx ends or an error occurs.
@@ -316,6 +318,13 @@ func (m *mariaDB) streamName(created uint32, server, file string) string {
 	return fmt.Sprintf("%08X-%s-%s", created, server, file)
 }
 
+// createdAt returns the time in the name of a stream, in seconds since 1970.
+func createdAt(stream string) uint32 {
+	digits, _, _ := strings.Cut(stream, "-")
+	created, _ := strconv.ParseUint(digits, 16, 32) // streamName has written it
+	return uint32(created)
+}
+
 // linkStream returns the stream of the piece that begins at the end of a complete file, and has the name of the next stream.
 // The file itself does not show that it is complete if the server has crashed. The name sorts between the two streams.
 func linkStream(stream string) string { return stream + "_next" }
@@ -324,6 +333,9 @@ func linkStream(stream string) string { return stream + "_next" }
 func (b *binlog) store(ctx context.Context) error {
 	if b.mark.IsZero() {
 		now := time.Now()
+		if err := b.clock.read(ctx, b.client); err != nil {
+			return err
+		}
 		status := b.client.QueryRowContext(ctx, "SHOW MASTER STATUS")
 		if err := status.Scan(&b.markFile, &b.markAt, &b.rules.only, &b.rules.ignored); err != nil {
 			return err
@@ -345,6 +357,7 @@ func (b *binlog) store(ctx context.Context) error {
 	}
 	b.Complete(Mark{b.mark, position(b.stream, b.stored)})
 	b.mark, b.completed, b.advanced = time.Time{}, true, time.Now()
+	b.clock.stored = b.clock.server
 	return nil
 }
 
@@ -404,6 +417,11 @@ func (b *binlog) storeNext(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	stream := b.streamOfHeader(header, next)
+	if b.clock.misdates(createdAt(stream), createdAt(b.stream)) {
+		stream = b.streamName(createdAt(b.stream), serverID(header), next)
+		// Only the link knows that name, so a new connection needs a later file. Without one, it notes a gap.
+		_, _ = b.client.ExecContext(ctx, "FLUSH BINARY LOGS")
+	}
 	if err := b.add(ctx, linkStream(b.stream), []byte(stream)); err != nil {
 		return false, err
 	}
@@ -460,7 +478,8 @@ func readAt(path string, offset uint64, most int64) ([]byte, error) {
 
 // add sends a piece to the store.
 func (b *binlog) add(ctx context.Context, stream string, data []byte) error {
-	b.uploads.add(ctx, b.Log, Piece{Stream: stream, From: b.stored, To: b.stored + uint64(len(data))}, data)
+	p := Piece{Stream: stream, From: b.stored, To: b.stored + uint64(len(data))}
+	b.uploads.add(ctx, b.Log, p, content{data, b.clock.date(p)})
 	return b.await(ctx, inFlight)
 }
 

@@ -129,19 +129,24 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
-	var version string
-	if err := client.QueryRowContext(ctx, "SELECT @@version").Scan(&version); err != nil {
+	var version, setUp string
+	if err := client.QueryRowContext(ctx, versionAndSetUp).Scan(&version, &setUp); err != nil {
 		return nil, err
 	}
 	// Before the copy begins: it may wait with a lock until it is read.
 	inexact := m.tablesAtRisk(ctx, func(_, engine string) bool { return engine == "MyISAM" || engine == "Aria" })
 	b, obstacle := m.startFileCopy(ctx, client)
 	if obstacle == nil {
-		b.Method, b.Version, b.Inexact = "mariadb-backup", majorOfMariaDB(version), inexact
-		return b, nil
+		b.Method, b.Inexact = "mariadb-backup", inexact
+	} else if b, err = m.startDump(ctx); err == nil {
+		b.Method = DumpMethod + ", because " + obstacle.Error()
+	} else {
+		return nil, err
 	}
-	if b, err = m.startDump(ctx); err == nil {
-		b.Method, b.Version = DumpMethod+", because "+obstacle.Error(), majorOfMariaDB(version)
-	}
-	return b, err
+	b.Version, b.Server = majorOfMariaDB(version), setUp
+	return b, nil
 }
+
+// versionAndSetUp also selects the time of mariadb-install-db, because a server has no ID of its own.
+const versionAndSetUp = `SELECT @@version, IFNULL(MIN(UNIX_TIMESTAMP(create_time)), '') FROM information_schema.tables
+WHERE table_schema = 'mysql' AND table_name = 'global_priv'`

@@ -20,8 +20,11 @@ const (
 	stopEvent            = 3
 	rotateEvent          = 4
 	formatEvent          = 15
+	xidEvent             = 16
 	loadEvent            = 18
+	checkpointEvent      = 161
 	gtidEvent            = 162
+	gtidListEvent        = 163
 	encryptionEvent      = 164
 	compressedQueryEvent = 165
 

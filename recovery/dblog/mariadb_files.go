@@ -71,8 +71,10 @@ func checkLinks(ctx context.Context, client *sql.DB) error {
 
 // streamOfHeader returns the stream of a file that begins with these 13 bytes.
 func (m *mariaDB) streamOfHeader(header []byte, file string) string {
-	return m.streamName(binary.LittleEndian.Uint32(header[4:]), fmt.Sprint(binary.LittleEndian.Uint32(header[9:])), file)
+	return m.streamName(binary.LittleEndian.Uint32(header[4:]), serverID(header), file)
 }
+
+func serverID(header []byte) string { return fmt.Sprint(binary.LittleEndian.Uint32(header[9:])) }
 
 var filesPosition = regexp.MustCompile(`(?m)^\[\d+\] [-\d: ]+ MySQL binlog position: filename '([^']+)', position '(\d+)'`)
 

@@ -97,7 +97,7 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 	}
 	defer dir.close()
 	base := bufio.NewReaderSize(r.Base, 1<<20)
-	d := &staged{dir, stageNote{Dir: r.To, At: r.At, Dump: !hasFiles(base)}, r.To, owner}
+	d := &staged{dir, stageNote{Dir: r.To, Dump: !hasFiles(base)}, r.To, owner}
 	if err := d.Mkdir(stageFolder, 0o700); err != nil {
 		return done, err
 	}
@@ -216,7 +216,7 @@ func (d *staged) writeStatements(ctx context.Context, to io.Writer) error {
 		return err
 	}
 	for i, offset := range d.Offsets {
-		argv := slices.Concat([]string{"mariadb-binlog"}, convertOptions(offset, d.At), []string{stagedLog(i)})
+		argv := slices.Concat([]string{"mariadb-binlog"}, convertOptions(offset), []string{stagedLog(i)})
 		if err := cmp.Or(d.run(ctx, program{argv: argv, out: to}), d.Remove(stagedLog(i))); err != nil {
 			return err
 		}

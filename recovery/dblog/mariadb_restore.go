@@ -6,15 +6,13 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/scloudstack/pharos/database"
 )
@@ -27,7 +25,7 @@ const largestPacket = 1 << 30
 
 var maxAllowedPacket = fmt.Sprint("--max-allowed-packet=", largestPacket)
 
-// Restore restores a base backup, and replays the log up to its first event that is not before r.At. Times in the log have a
+// Restore restores a base backup, and replays the log up to its first transaction that is not before r.At. Times in the log have a
 // resolution of one second.
 func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err error) {
 	if r.DSNFile == "" {
@@ -84,7 +82,8 @@ func (m *mariaDB) checkEmpty(ctx context.Context) error {
 
 const (
 	// The transactions have the numbers of the former server, which this server may have used for others.
-	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400;\n"
+	// InnoDB must accept all tables that it has accepted there.
+	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400, innodb_strict_mode = OFF;\n"
 	// The log can grant any role, which only an administrator of that role may do.
 	beforeLog = `
 SET NAMES utf8mb4;
@@ -169,11 +168,11 @@ func limitPackets(ctx context.Context, client *sql.DB, limit int) (before int, e
 
 // replay writes the transactions of the log from a position as SQL.
 func (m *mariaDB) replay(ctx context.Context, to io.Writer, r Restore, from logPosition) (Replayed, error) {
-	return m.eachFile(ctx, r, from, os.TempDir(), func(f *os.File, offset uint64) error { return convert(ctx, f, offset, r.At, to) })
+	return m.eachFile(ctx, r, from, os.TempDir(), func(f *os.File, offset uint64) error { return convert(ctx, f, offset, to) })
 }
 
-// eachFile passes the files of the log from a position to use, each as a temporary file in a folder. r.Position can be in an
-// earlier file.
+// eachFile passes the files of the log from a position to use, each as a temporary file in a folder. The last one is cut at
+// r.At. r.Position can be in an earlier file.
 func (m *mariaDB) eachFile(ctx context.Context, r Restore, from logPosition, folder string, use func(f *os.File, offset uint64) error) (done Replayed, err error) {
 	f, err := os.CreateTemp(folder, "pharos-restore-")
 	if err != nil {
@@ -183,112 +182,81 @@ func (m *mariaDB) eachFile(ctx context.Context, r Restore, from logPosition, fol
 	if err := os.Remove(f.Name()); err != nil { // a restore that is killed leaves nothing
 		return done, err
 	}
-	at := r.At
 	stream, _, _ := strings.Cut(r.Position, "/")
 	for stream != "" {
-		stored, err := m.fetch(ctx, stream, f, r.Progress)
-		if err != nil {
-			return done, fmt.Errorf("%s: %w", stream, err)
-		}
-		size, err := truncate(f, at, &done)
+		end := replayEnd{at: r.At, from: math.MaxUint64, done: &done} // the base backup has all of an earlier file
 		if from.file == "" || strings.HasSuffix(stream, "-"+from.file) {
-			if err == nil && size > max(from.offset, uint64(len(binlogMagic))) {
-				err = use(f, from.offset)
-			}
-			from = logPosition{}
+			end.from, from = from.offset, logPosition{}
 		}
-		if err != nil {
-			return done, fmt.Errorf("%s: %w", stream, err)
-		}
-		done.End.Position = position(stream, stored)
-		done.Reached = !at.IsZero() && done.End.Time.Unix() >= at.Unix()
-		if stream, err = m.successor(ctx, stream, stored); err != nil {
+		if err := f.Truncate(0); err != nil {
 			return done, err
 		}
-		if created, err := strconv.ParseInt(stream[:min(8, len(stream))], 16, 64); err == nil && !at.IsZero() && created > at.Unix() {
-			done.Reached = true
+		gap := m.scanFile(ctx, stream, &end, counted{io.NewOffsetWriter(f, 0), r.Progress})
+		if gap != nil && !isGap(gap) {
+			return done, fmt.Errorf("%s: %w", stream, gap)
+		}
+		done.End.Position = position(stream, end.size)
+		if end.cut() > max(end.from, uint64(len(binlogMagic))) && r.blockedBy(gap, done) == nil {
+			if err := f.Truncate(int64(end.cut())); err != nil {
+				return done, err
+			}
+			if err := use(f, end.from); err != nil {
+				return done, fmt.Errorf("%s: %w", stream, err)
+			}
+		}
+		if gap != nil || done.Reached {
+			return done, r.blockedBy(gap, done)
+		}
+		if stream, err = m.successor(ctx, stream, end.size); isGap(err) {
+			return done, r.blockedBy(err, done)
+		}
+	}
+	return done, err
+}
+
+// scanFile writes a file of the log and passes it to end, as far as that needs it.
+func (m *mariaDB) scanFile(ctx context.Context, stream string, end *replayEnd, to io.Writer) error {
+	for c, err := range m.Log.data(ctx, stream, 0) {
+		if err == nil {
+			_, err = to.Write(c.data)
+		}
+		if err != nil {
+			return err
+		}
+		if end.scan(c); end.proven {
 			break
 		}
 	}
-	return done, nil
-}
-
-// fetch writes a file of the log, and returns its size.
-func (m *mariaDB) fetch(ctx context.Context, stream string, f *os.File, progress func(bytes int)) (size uint64, err error) {
-	if err := f.Truncate(0); err != nil {
-		return 0, err
-	}
-	for data, err := range m.Log.data(ctx, stream, 0) {
-		if err != nil {
-			return 0, err
-		}
-		if _, err := f.WriteAt(data, int64(size)); err != nil {
-			return 0, err
-		}
-		size += uint64(len(data))
-		progress(len(data))
-	}
-	return size, nil
+	return nil
 }
 
 // successor returns the stream of the next file, or "" unless a file is known to end at this size.
-func (m *mariaDB) successor(ctx context.Context, stream string, size uint64) (string, error) {
+func (m *mariaDB) successor(ctx context.Context, stream string, size uint64) (_ string, damage error) {
 	for p, err := range m.Log.Pieces(ctx, linkStream(stream), size) {
 		if err != nil || p.From != size {
-			return "", err
+			return "", cmp.Or(err, damage)
 		}
-		next, err := m.Log.Read(ctx, p)
-		return string(next), err
+		var next []byte
+		if next, damage = m.Log.Read(ctx, p); !isGap(damage) {
+			return string(next), damage
+		}
 	}
-	return "", nil
+	return "", damage
 }
 
-// convertOptions returns the options of mariadb-binlog for the transactions from an offset until a time. TZ must be UTC.
-func convertOptions(offset uint64, at time.Time) []string {
+// convertOptions returns the options of mariadb-binlog for the transactions from an offset.
+func convertOptions(offset uint64) []string {
 	args := []string{"--no-defaults", "--skip-gtid-strict-mode"} // by default, servers accept GTIDs in any order
 	if offset > 0 {
 		args = append(args, fmt.Sprint("--start-position=", offset))
-	}
-	if !at.IsZero() {
-		args = append(args, "--stop-datetime="+at.UTC().Format(time.DateTime))
 	}
 	return args
 }
 
 // convert writes the transactions of a file as SQL.
-func convert(ctx context.Context, f *os.File, offset uint64, at time.Time, to io.Writer) error {
-	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(convertOptions(offset, at), "/dev/fd/3")...)
+func convert(ctx context.Context, f *os.File, offset uint64, to io.Writer) error {
+	cmd := exec.CommandContext(ctx, "mariadb-binlog", append(convertOptions(offset), "/dev/fd/3")...)
 	cmd.ExtraFiles = []*os.File{f}
 	cmd.Env = append(os.Environ(), "TZ=UTC")
 	return runProgram(cmd, to)
-}
-
-// truncate removes an incomplete event from the end of a file, and returns the new size. It adds the latest time of an event
-// to a result, and that of the last commit that convert passes on for a time.
-func truncate(f *os.File, at time.Time, done *Replayed) (uint64, error) {
-	const xidEvent = 16
-	end, stopped := int64(len(binlogMagic)), false
-	for r := bufio.NewReaderSize(io.NewSectionReader(f, end, 1<<62), 128<<10); ; {
-		header, err := r.Peek(eventHeader)
-		var when time.Time
-		var kind byte
-		var size int
-		if err == nil {
-			when, kind, size = time.Unix(int64(binary.LittleEndian.Uint32(header)), 0), header[4], int(binary.LittleEndian.Uint32(header[9:]))
-			_, err = r.Discard(max(size, 0))
-		}
-		if err != nil && err != io.EOF {
-			return 0, err
-		}
-		if err != nil || size < eventHeader {
-			return uint64(end), f.Truncate(end)
-		}
-		if end += int64(size); when.After(done.End.Time) {
-			done.End.Time = when
-		}
-		stopped = stopped || !at.IsZero() && when.Unix() >= at.Unix()
-		if commits := kind == xidEvent || kind == queryEvent || kind == compressedQueryEvent; commits && !stopped && when.After(done.LastCommit) {
-			done.LastCommit = when.UTC()
-		}
-	}
 }

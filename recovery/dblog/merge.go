@@ -43,12 +43,8 @@ type cover struct {
 func (l Log) covers(ctx context.Context) iter.Seq2[cover, error] {
 	return func(yield func(cover, error) bool) {
 		var current cover
-		for o, err := range l.Store.List(ctx, l.Prefix, "") {
-			var p Piece
-			if err == nil {
-				p, err = parsePiece(o, l.Prefix)
-			}
-			switch {
+		for found, err := range l.objects(ctx, l.Prefix, "") {
+			switch p, o := found.Piece, found.object; {
 			case err != nil:
 				yield(cover{}, err)
 				return
@@ -122,24 +118,24 @@ func (l Log) join(ctx context.Context, pieces []Piece) error {
 
 // write stores a merged piece. Its parts must be contiguous. It fails unless they have all of its data.
 func (l Log) write(ctx context.Context, merged Piece, pieces []Piece) error {
-	all := make([]byte, 0, merged.size())
-	reads := func(yield func(recovery.Read) bool) {
+	all := content{data: make([]byte, 0, merged.size())}
+	reads := func(yield func(recovery.Read[content]) bool) {
 		for _, p := range pieces {
-			if !yield(func(ctx context.Context) ([]byte, error) { return l.Read(ctx, p) }) {
+			if !yield(func(ctx context.Context) (content, error) { return l.read(ctx, p) }) {
 				return
 			}
 		}
 	}
-	for data, err := range recovery.ReadAhead(ctx, reads) {
+	for c, err := range recovery.ReadAhead(ctx, reads) {
 		if err != nil {
 			return err
 		}
-		all = append(all, data...)
+		all.data, all.spans = append(all.data, c.data...), append(all.spans, c.spans...)
 	}
-	if uint64(len(all)) != merged.size() {
+	if uint64(len(all.data)) != merged.size() {
 		return fmt.Errorf("%s%s: %w", l.Prefix, merged.key(), recovery.ErrDamaged)
 	}
-	return l.Add(ctx, merged, all)
+	return l.addAfter(ctx, merged, all, nil)
 }
 
 // deleteCovered deletes the parts of a merged piece, after it has read that from the store. If that is damaged, it is written again.
@@ -169,21 +165,21 @@ func (l Log) parts(c cover) (chain []Piece) {
 }
 
 // readMerged returns the data of a piece that was deleted after its listing, or store.ErrNotFound.
-func (l Log) readMerged(ctx context.Context, p Piece) ([]byte, error) {
+func (l Log) readMerged(ctx context.Context, p Piece) (content, error) {
 	for merged, err := range l.Pieces(ctx, p.Stream, p.From-min(p.From, largest)) {
 		if err != nil {
-			return nil, err
+			return content{}, err
 		}
 		if merged.From > p.From {
 			break
 		}
 		if merged != p && merged.covers(p) {
-			data, err := l.readObject(ctx, merged)
-			if err != nil {
-				return nil, err
+			c, err := l.readObject(ctx, merged)
+			if err == nil {
+				c.data = c.data[p.From-merged.From:][:p.size()]
 			}
-			return data[p.From-merged.From:][:p.size()], nil
+			return c, err
 		}
 	}
-	return nil, store.ErrNotFound
+	return content{}, store.ErrNotFound
 }

@@ -40,11 +40,11 @@ func times(count, size int) []int { return slices.Repeat([]int{size}, count) }
 func expectLog(t *testing.T, l Log, stream string, want []byte) {
 	t.Helper()
 	var found []byte
-	for data, err := range l.data(t.Context(), stream, 0) {
+	for c, err := range l.data(t.Context(), stream, 0) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		found = append(found, data...)
+		found = append(found, c.data...)
 	}
 	if end, err := l.last(t.Context(), stream, uint64(len(want))); !bytes.Equal(found, want) || end != uint64(len(want)) {
 		t.Fatalf("found %d bytes and the end %d (%v), expected %d equal bytes", len(found), end, err, len(want))
@@ -115,6 +115,26 @@ func TestDamagedMergeDeletesNothing(t *testing.T) {
 		t.Errorf("found %v and the pieces %d, expected damage and all parts", err, sizes(t, l))
 	}
 	expectLog(t, l, "s", content)
+}
+
+func TestIntactPiecesReplaceDamagedAndForeignOnes(t *testing.T) {
+	for name, key := range map[string]string{
+		"a merged piece":           Piece{"s", 0, 190}.key(),
+		"a part of a merged piece": Piece{"s", 0, 10}.key(),
+		"a planted piece":          Piece{"s", 5, 150}.key(),
+		"the file of an editor":    "s/.notes.swp",
+		"a copy of a piece":        Piece{"s", 190, 200}.key() + ".bak",
+		"a name without zeros":     "s/BE-FF",
+		"a file beside streams":    "README",
+	} {
+		t.Run(name, func(t *testing.T) {
+			l, _, _ := newLog(t)
+			content := extend(t, l, "s", nil, times(20, 10)...)
+			must(0, errors.Join(l.Merge(t.Context(), time.Time{}), os.WriteFile(l.Store.String()+"/log/"+key, []byte("other"), 0o600)))
+			expectLog(t, l, "s", content)
+			must(0, l.Trim(t.Context(), Needed{From: position("s", 195)}))
+		})
+	}
 }
 
 // TestRestoreDuringMerge deletes the pieces that a restore has listed.
@@ -209,16 +229,16 @@ func TestUploadsAreParallelAndInOrder(t *testing.T) {
 	l.Store = s
 	var u uploads
 	defer u.stop()
-	var content []byte
+	var all []byte
 	for i := range inFlight + 1 {
 		data := bytes.Repeat([]byte(rand.Text()), 1+(inFlight-i)<<16) // the first takes longest
-		u.add(t.Context(), l, Piece{"s", uint64(len(content)), uint64(len(content) + len(data))}, data)
-		content = append(content, data...)
+		u.add(t.Context(), l, Piece{"s", uint64(len(all)), uint64(len(all) + len(data))}, content{data: data})
+		all = append(all, data...)
 	}
-	if last, err := u.wait(t.Context(), 0, t.Context().Err); err != nil || last.To != uint64(len(content)) || !slices.IsSorted(s.order) {
+	if last, err := u.wait(t.Context(), 0, t.Context().Err); err != nil || last.To != uint64(len(all)) || !slices.IsSorted(s.order) {
 		t.Errorf("found %v, %v and the order %q", last, err, s.order)
 	}
-	expectLog(t, l, "s", content)
+	expectLog(t, l, "s", all)
 }
 
 // TestObjectsOfAYear writes a piece a second for four hours, and counts the objects that the last three have left.

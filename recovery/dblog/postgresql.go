@@ -322,7 +322,7 @@ func (s *stream) store(ctx context.Context, most int) error {
 // add sends the received log as a piece. While the store is unreachable, the server retains the log: see LimitLog.
 func (s *stream) add(ctx context.Context, most int) error {
 	if len(s.data) > 0 {
-		s.uploads.add(ctx, s.Log, Piece{Stream: s.name, From: s.received - uint64(len(s.data)), To: s.received}, s.data)
+		s.uploads.add(ctx, s.Log, Piece{Stream: s.name, From: s.received - uint64(len(s.data)), To: s.received}, content{data: s.data})
 		s.data = make([]byte, 0, len(s.data))
 	}
 	last, err := s.uploads.wait(ctx, most, func() error {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -190,19 +189,22 @@ type datedLine struct {
 	line  []branch
 	since time.Time
 	// lost is the end of the log that a restored server has replaced; zero for other servers.
-	lost time.Time
+	lost Mark
 }
 
 // Outage is the period between the end of a log and the restored server that follows it. The former server may have had
 // commits then.
-type Outage struct{ From, To time.Time }
+type Outage struct {
+	From, To time.Time
+	Position string // of that end
+}
 
 // Outages returns the outage before each restored server.
 func (t Timelines) Outages() (all []Outage) {
 	for _, lines := range t {
 		for _, d := range lines {
-			if !d.lost.IsZero() && d.lost.Before(d.since) {
-				all = append(all, Outage{d.lost, d.since})
+			if !d.lost.Time.IsZero() && d.lost.Time.Before(d.since) {
+				all = append(all, Outage{d.lost.Time, d.since, d.lost.Position})
 			}
 		}
 	}
@@ -212,7 +214,6 @@ func (t Timelines) Outages() (all []Outage) {
 // Timelines reads the timelines that follow base backups. Their times are exact for at, and else up to some seconds late.
 // MariaDB has none: each branch of its log begins with a base backup.
 func (l Log) Timelines(ctx context.Context, bases []Base, at time.Time) (Timelines, error) {
-	const systemDigits = 16
 	found := Timelines{}
 	for _, b := range bases {
 		system := b.system()
@@ -238,7 +239,7 @@ func (l Log) Timelines(ctx context.Context, bases []Base, at time.Time) (Timelin
 			case !begun && h.Since.IsZero():
 				continue
 			}
-			found[system] = append(found[system], datedLine{line, h.Since, h.Before.Time})
+			found[system] = append(found[system], datedLine{line, h.Since, h.Before})
 		}
 	}
 	return found, nil
@@ -259,6 +260,15 @@ func (t Timelines) Ancestor(bases []Base, at time.Time) int {
 	return 0
 }
 
+// OtherSystem reports whether two base backups of PostgreSQL come from different runs of initdb or pg_upgrade.
+func (b Base) OtherSystem(other Base) bool {
+	id := func(b Base) string { return b.Position[:min(len(b.Position), systemDigits)] }
+	return id(b) != id(other)
+}
+
+// systemDigits is the length of the identifier of a database system.
+const systemDigits = 16
+
 func (b Base) system() string {
 	system, _, _ := strings.Cut(b.Position, "-")
 	return system
@@ -266,8 +276,8 @@ func (b Base) system() string {
 
 // within reports whether the timelines contain all of a base backup.
 func (b Base) within(system string, line []branch) bool {
-	stream, text, _ := strings.Cut(b.Position, "/")
-	if start, err := strconv.ParseUint(text, 16, 64); b.End == "" && err == nil {
+	stream, start, _ := parsePosition(b.Position) // an invalid one is in no timeline
+	if b.End == "" {
 		b.End = position(stream, start+Segment) // the server begins a new segment for each backup
 	}
 	return slices.ContainsFunc(line, func(t branch) bool {

@@ -47,8 +47,8 @@ func TestAncestor(t *testing.T) {
 		return Base{position(walStream(system, 1), start*Segment), position(walStream(system, 1), end*Segment)}
 	}
 	lines := Timelines{system: {
-		{[]branch{{1, 11 * Segment}, {3, math.MaxUint64}}, hour(12), time.Time{}},
-		{[]branch{{1, 5*Segment + 100}, {2, math.MaxUint64}}, hour(10), time.Time{}}, // during the second base backup
+		{[]branch{{1, 11 * Segment}, {3, math.MaxUint64}}, hour(12), Mark{}},
+		{[]branch{{1, 5*Segment + 100}, {2, math.MaxUint64}}, hour(10), Mark{}}, // during the second base backup
 	}}
 	bases := []Base{base(9, 10), base(4, 7), base(1, 2)}
 	for at, want := range map[time.Time]int{hour(9): 0, hour(11): 2, hour(13): 0, {}: 0} {

@@ -3,6 +3,7 @@ package dblog
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -60,7 +62,7 @@ func (p *postgreSQL) restore(ctx context.Context, r Restore, complete func(dataD
 		files, _ := fs.Glob(dir.FS(), pattern) // the patterns are valid
 		w.done.Unlogged = w.done.Unlogged || len(files) > 0
 	}
-	if err := w.restore(ctx, p.Log, r.Position); err != nil {
+	if err := cmp.Or(w.restore(ctx, p.Log, r.Position), r.blockedBy(w.gap, w.done)); err != nil {
 		return done, fmt.Errorf("WAL: %w", err)
 	}
 	if err := w.configure(); err != nil {
@@ -163,7 +165,7 @@ type segments struct {
 	timeline int32
 	next     uint64 // position
 	later    bool   // a commit after at was found
-	gap      bool   // the log continues after a missing part
+	gap      error  // at which the log has ended; nil if that was its end
 	done     Replayed
 	scanner  scanner
 	patches  []patch // of all timelines until now
@@ -224,11 +226,14 @@ func (s *segments) restore(ctx context.Context, log Log, from string) error {
 	if !s.consistent && s.later {
 		return errors.New("the base backup ended after that time, by the clock of the server: name an earlier base backup with --base")
 	}
+	if !s.consistent && errors.Is(s.gap, recovery.ErrDamaged) {
+		return s.gap
+	}
 	if !s.consistent {
 		return errNoLog
 	}
 	s.done.End.Position, s.done.Reached = position(walStream(system, s.timeline), s.next), s.later
-	if s.at.IsZero() || s.gap {
+	if s.at.IsZero() || s.gap != nil {
 		return nil
 	}
 	return s.lookBeyond(ctx, log, system, histories)
@@ -274,14 +279,15 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 			s.done.LastCommit, s.commitEnd = t, end
 		}
 	}
-	for data, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
-		if s.gap = errors.Is(err, ErrMissing); s.gap { // a later base backup continues there
+	for c, err := range log.data(ctx, walStream(system, b.timeline), s.next) {
+		if isGap(err) { // a later base backup continues there
+			s.gap = err
 			break
 		}
 		if err != nil {
 			return err
 		}
-		data = data[:min(uint64(len(data)), b.end-s.next)]
+		data := c.data[:min(uint64(len(c.data)), b.end-s.next)]
 		s.progress(len(data))
 		scanned += uint64(len(data))
 		s.scanner.scan(data, found)
@@ -295,7 +301,7 @@ func (s *segments) branch(ctx context.Context, log Log, system string, b branch)
 	s.scanner.finish(found)
 	if s.minimal != 0 { // the server would refuse to start; a record with the length 0 ends its log
 		s.scanner.patches = append(s.scanner.patches, patch{s.minimal, 0})
-		s.next, s.gap = s.minimal, true
+		s.next, s.gap = s.minimal, ErrMissing
 	}
 	return nil
 }

@@ -74,39 +74,53 @@ func describesTimelines(stream string) bool {
 	return slices.ContainsFunc([]string{takeoverStream(""), historyStream(""), generationStream("")}, func(end string) bool { return strings.HasSuffix(stream, end) })
 }
 
-// histories returns the stored history files, sorted by their timelines.
+// histories returns the stored history files, sorted by their timelines. It leaves out damaged ones.
 func (l Log) histories(ctx context.Context, system string) ([]history, error) {
 	var all []history
-	for p, err := range l.Pieces(ctx, historyStream(system), 0) {
-		if err != nil {
-			return nil, err
+	err := l.eachOfTimeline(ctx, historyStream(system), func(timeline int32, text []byte) error {
+		if len(all) == 0 || all[len(all)-1].timeline != timeline { // otherwise it is the second copy
+			all = append(all, history{timeline: timeline, text: text})
 		}
-		text, err := l.Read(ctx, p)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, history{timeline: int32(p.From >> 32), text: text})
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
-	for p, err := range l.Pieces(ctx, takeoverStream(system), 0) {
-		if err != nil {
-			return nil, err
+	return all, l.eachOfTimeline(ctx, takeoverStream(system), func(timeline int32, text []byte) error {
+		if i := slices.IndexFunc(all, func(h history) bool { return h.timeline == timeline }); i >= 0 {
+			return json.Unmarshal(text, &all[i].takeover)
 		}
-		text, err := l.Read(ctx, p)
-		if i := slices.IndexFunc(all, func(h history) bool { return h.timeline == int32(p.From>>32) }); err == nil && i >= 0 {
-			err = json.Unmarshal(text, &all[i].takeover)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	return all, nil
+		return nil
+	})
 }
 
-// addHistory stores the history of a new timeline.
+// eachOfTimeline passes the genuine pieces of a stream that describes timelines to use.
+func (l Log) eachOfTimeline(ctx context.Context, stream string, use func(timeline int32, text []byte) error) error {
+	for p, err := range l.Pieces(ctx, stream, 0) {
+		var text []byte
+		if err == nil {
+			text, err = l.Read(ctx, p)
+		}
+		if err == nil {
+			err = use(int32(p.From>>32), text)
+		}
+		if err != nil && !isGap(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// addHistory stores the history of a new timeline. It does so twice, because all later states need it.
 func (l Log) addHistory(ctx context.Context, system string, h history) error {
 	add := func(stream string, text []byte) error {
-		from := uint64(h.timeline) << 32
-		return l.Add(ctx, Piece{Stream: stream, From: from, To: from + uint64(len(text))}, text)
+		first := uint64(h.timeline) << 32
+		for _, from := range []uint64{first, first + 1<<31} {
+			if err := l.Add(ctx, Piece{Stream: stream, From: from, To: from + uint64(len(text))}, text); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 	times, err := json.Marshal(h.takeover)
 	if err == nil {
@@ -159,15 +173,15 @@ func (l Log) firstCommit(ctx context.Context, stream string, from uint64, after 
 			first = t
 		}
 	}
-	for data, err := range l.data(ctx, stream, s.next) {
-		if errors.Is(err, ErrMissing) {
+	for c, err := range l.data(ctx, stream, s.next) {
+		if isGap(err) {
 			break
 		}
 		if err != nil {
 			return first, read, err
 		}
-		read += uint64(len(data))
-		if s.scan(data, found); !first.IsZero() {
+		read += uint64(len(c.data))
+		if s.scan(c.data, found); !first.IsZero() {
 			return first, read, nil
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -50,9 +49,8 @@ type stageNote struct {
 	CommitEnd uint64 `json:"commit_end,omitempty"` // the position behind the last commit
 	Settings  string `json:"settings,omitempty"`   // with which a server can run the data
 	// MariaDB
-	Dump    bool      `json:"dump,omitempty"`
-	Offsets []uint64  `json:"offsets,omitempty"` // at which each file of the log begins to count
-	At      time.Time `json:"at,omitzero"`
+	Dump    bool     `json:"dump,omitempty"`
+	Offsets []uint64 `json:"offsets,omitempty"` // at which each file of the log begins to count
 	// Serve
 	Port     string `json:"port,omitempty"`
 	Password string `json:"password,omitempty"`

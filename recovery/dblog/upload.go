@@ -29,8 +29,8 @@ type upload struct {
 	failed atomic.Bool   // at least once
 }
 
-// add begins to store a piece, and repeats that until it succeeds. data must not be changed any more.
-func (u *uploads) add(ctx context.Context, l Log, p Piece, data []byte) {
+// add begins to store a piece, and repeats that until it succeeds. c must not be changed any more.
+func (u *uploads) add(ctx context.Context, l Log, p Piece, c content) {
 	var before <-chan struct{}
 	if n := len(u.queue); n > 0 {
 		before = u.queue[n-1].stored
@@ -41,7 +41,7 @@ func (u *uploads) add(ctx context.Context, l Log, p Piece, data []byte) {
 	u.running.Go(ctx, func() {
 		defer cancel()
 		pauses := backoff.ExponentialBackOff{InitialInterval: interval, Multiplier: 2, MaxInterval: replies}
-		for l.addAfter(ctx, p, data, before) != nil {
+		for l.addAfter(ctx, p, c, before) != nil {
 			if next.failed.Store(true); !supervise.Sleep(ctx, pauses.NextBackOff()) {
 				return
 			}

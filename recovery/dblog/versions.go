@@ -4,8 +4,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -39,10 +37,7 @@ func (l Log) Tampered(ctx context.Context, i recovery.Inspector, needed Needed, 
 	}
 	found, err := recovery.Judged(ctx, listing, func(ctx context.Context, h store.History) (*recovery.Tampering, error) {
 		p, err := parsePiece(h[0].Object, l.Prefix)
-		switch {
-		case err != nil && !h[0].Marker: // it ends all listings of the log
-			return recovery.Addition(h), nil
-		case err != nil, !needed.has(p):
+		if err != nil || !needed.has(p) { // foreign objects do no harm
 			return nil, nil
 		}
 		return i.Changed(ctx, h, func() bool { // a piece is encrypted anew if its write is repeated
@@ -115,8 +110,7 @@ func (h pieceHistory) merged(others []pieceHistory) (bool, error) {
 func (l Log) LastNote(ctx context.Context, from string) ([]byte, error) {
 	const tried = 8
 	var last []Piece
-	stream, text, _ := strings.Cut(from, "/")
-	offset, _ := strconv.ParseUint(text, 16, 64) // without one, the whole stream is listed
+	stream, offset, _ := parsePosition(from) // without one, the whole log is listed
 	for p, err := range l.list(ctx, l.Prefix, l.Prefix+position(stream, offset-min(offset, readLimit))) {
 		if err != nil {
 			return nil, err

@@ -66,6 +66,8 @@ func escapeBraces(glob string) string {
 	return strings.NewReplacer(`\\`, `\\`, `\{`, `\{`, `\}`, `\}`, "{", `\{`, "}", `\}`).Replace(glob)
 }
 
+func (p Pattern) String() string { return p.text }
+
 // MarshalText returns the line of the pattern.
 func (p Pattern) MarshalText() ([]byte, error) { return []byte(p.text), nil }
 
