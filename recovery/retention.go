@@ -93,6 +93,27 @@ func (r Retention) expiredDespite(points []Point, gaps, restores []time.Time, no
 	return expired
 }
 
+// neededByLog reports for each base backup whether a time within Log can only be restored from it, now or later.
+func (r Retention) neededByLog(points []Point, gaps []time.Time, now time.Time) []bool {
+	needed := make([]bool, len(points))
+	if r.Log == 0 {
+		return needed
+	}
+	for i, p := range points {
+		if i == len(points)-1 || !p.End.After(now.Add(-r.Log)) { // the oldest second begins with it
+			needed[i] = true
+			break
+		}
+		before := points[i+1]
+		// A base backup that has overlapped with a gap may be of no use.
+		followsGap := slices.ContainsFunc(gaps, func(g time.Time) bool { return g.After(before.Start()) && !g.After(p.End) })
+		// Without such successors, the oldest base backup and all log after it would stay forever.
+		beginsPeriod := !p.End.Truncate(r.Log).Equal(before.End.Truncate(r.Log))
+		needed[i] = followsGap || beginsPeriod
+	}
+	return needed
+}
+
 // Missing returns a recovery point for each of some times that none of the points has, although the rules would keep it.
 func (r Retention) Missing(points []Point, times []time.Time, now time.Time) []Point {
 	var missing []Point
@@ -125,7 +146,7 @@ func (r Retention) After(gone time.Duration) Retention {
 // surplus returns the points that the numbers do not keep. The latest point and the latest consistent point always stay,
 // and so does the last point of a period before a gap in the log of a database.
 func (r Retention) surplus(points []Point, gaps []time.Time, now time.Time) []Point {
-	keep := make([]bool, len(points))
+	keep := r.neededByLog(points, gaps, now)
 	for _, period := range []struct {
 		count int
 		start func(t time.Time) time.Time
