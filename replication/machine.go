@@ -26,6 +26,8 @@ type MachineState struct {
 	Host string `json:"host,omitempty"`
 	// Left reports that the machine was seen to leave Host, and was not found since. Its definition there has old disks.
 	Left bool `json:"left,omitempty"`
+	// Gone is the time since which no hypervisor has the machine; zero if one has it.
+	Gone time.Time `json:"gone,omitzero"`
 	// Consistency is that of the latest recovery point.
 	Consistency recovery.Consistency `json:"consistency,omitempty"`
 	// Missed is the size of the changes that the last full run found outside of the bitmaps, and MissedAt its time.
@@ -75,9 +77,15 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *transfer.P
 		return result{err: err, update: func(*State) {}}
 	}
 	if err := j.awaitHost(ctx); err != nil {
+		if _, w := j.findHost(); w.gone() && ctx.Err() == nil {
+			err = goneMachine{m}.tidy(ctx, &pointRun{request: r, job: j, progress: p}, err)
+		}
 		return result{err: err, update: func(s *State) { s.Unlocated = true }}
 	}
-	j.report(func(s *State) { s.Machine.Host, s.Machine.Left, s.Unlocated = j.cfg.Node, false, false })
+	j.report(func(s *State) {
+		s.Machine.Host, s.Machine.Left, s.Machine.Gone = j.cfg.Node, false, time.Time{}
+		s.Unlocated = false
+	})
 	defer j.awaits("")
 	for {
 		if restoring, _ := m.source(j).Restoring(ctx); !restoring { // the backup reports errors

@@ -212,6 +212,11 @@ func (w whereabouts) host(last string) string {
 	return ""
 }
 
+// gone reports whether all hypervisors have answered, and none has the machine.
+func (w whereabouts) gone() bool {
+	return len(w.with) == 1 && len(w.with[machine.Absent]) > 0 && len(w.silent) == 0 && w.strayed == ""
+}
+
 // problem returns the reason why the machine has no host. It is a BlockedError if an operator must act.
 func (w whereabouts) problem() error {
 	active, stopped, moving := w.with[machine.Active], w.with[machine.Stopped], w.with[machine.Moving]

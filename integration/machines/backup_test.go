@@ -165,10 +165,20 @@ datasets:
 	a.await("replication status", "vms.web-1")
 	a.expect(1, "replication run vms.web-1", `add "!web-1" to from.machine of vms`)
 
+	t.Log("its last recovery point stays until it is discarded")
+	two.Virsh("undefine", "web-2", "--checkpoints-metadata")
+	testkit.Eventually(t, func() error {
+		out, _ := a.Run("replication", "run", "vms.web-2")
+		return testkit.Shows(out, "... Its last recovery point is kept ...")
+	})
+	a.expect(0, "backup list vms.web-2")
+	a.expect(1, "replication run vms.web-2 --discard")
+	a.expect(1, "backup list vms.web-2", "no recovery points")
+
 	t.Log("after its exclusion, it can still be restored")
-	c.configure(config, "MORE", `, "!web-1"`)
+	c.configure(config, "MORE", `, "!web-1", "!web-2"`)
 	a.expect(0, "reload")
-	members("vms.web-2 in sync, own in sync")
+	members("own in sync")
 	dir := testkit.ShortDir(t)
 	hypervisor.Own(t, dir)
 	a.expect(0, "replication restore vms.web-1 --to "+dir+"/restored")
