@@ -1,9 +1,11 @@
 package recovery
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -271,7 +273,20 @@ func TestMariaDBDumpOfCrashedTable(t *testing.T) {
 	if err := errors.Join(err, file.Close()); err != nil {
 		t.Fatal(err)
 	}
+	before, _ := os.ReadFile(file.Name())
 	b.stream(m, true)
+	base, err := b.server.StartBaseBackup(t.Context())
+	if err == nil {
+		_, err = io.Copy(io.Discard, base)
+		_ = base.Close()
+	}
+	if err == nil || !strings.Contains(err.Error(), "run REPAIR TABLE `stock`.`words`") {
+		t.Errorf("found %v, expected the command that repairs the table", err)
+	}
+	if after, err := os.ReadFile(file.Name()); err != nil || !bytes.Equal(before, after) {
+		t.Errorf("the backup has changed the table (%v)", err)
+	}
+	m.sql("REPAIR TABLE stock.words")
 	point := b.base()
 	b.wait()
 	restored, _ := b.restoreDirectory(point)

@@ -27,6 +27,7 @@ type dump struct {
 	tables        []dumpedTable
 	before, after bytes.Buffer // the definitions that the rows need, and the triggers, which must not fire for them
 	lockedRows    bytes.Buffer // of the tables that are locked
+	serverNeeds   []string     // the settings that it can't bring along
 }
 
 // mostLocked is the size in bytes of the MyISAM tables that a dump reads while writes to them wait.
@@ -87,6 +88,7 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 	b.Inexact = m.tablesAtRisk(ctx, func(name, _ string) bool {
 		return slices.ContainsFunc(d.tables, func(t dumpedTable) bool { return t.locked && t.name == name })
 	})
+	b.ServerNeeds = strings.Join(d.serverNeeds, " and ")
 	writing.Go(ctx, func() { in.CloseWithError(d.write(ctx, in)) })
 	return b, nil
 }
@@ -97,11 +99,7 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 // round trips for each table: from another city, a wiki would hang for a minute. So the first attempt reads them
 // without the lock, and counts if the log shows no change of a definition since the snapshot.
 func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
-	begin := func() error { return m.withBackupLock(ctx, func() error { return d.begin(ctx) }) }
-	err := begin()
-	if d.reopenCrashed(ctx, err) {
-		err = begin()
-	}
+	err := m.withBackupLock(ctx, func() error { return d.begin(ctx) })
 	if err != nil || m.readDefinitions(ctx, d) == nil && d.keptDefinitions(ctx) {
 		return err
 	}
@@ -118,25 +116,6 @@ func (m *mariaDB) takeSnapshot(ctx context.Context, d *dump) error {
 
 // crashedNumbers are HA_ERR_CRASHED_ON_REPAIR and HA_ERR_CRASHED_ON_USAGE, and their counterparts with ER_.
 var crashedNumbers = []uint16{144, 145, 1195, 1194}
-
-// crashedError is that of a table without transactions that a loss of power has damaged.
-type crashedError struct {
-	error
-	table string
-}
-
-func (e crashedError) Error() string {
-	return fmt.Sprintf("%v: run REPAIR TABLE %s, and compare the replicas", e.error, e.table)
-}
-
-// reopenCrashed ends the transaction if err is a crashedError, and reports whether the table can be opened again. A server
-// repairs a table as its myisam_recover_options say, but only when it opens one in which a check has found the damage.
-// Its quick check after a crash misses some, so that each later dump would fail.
-func (d *dump) reopenCrashed(ctx context.Context, err error) bool {
-	crashed, is := errors.AsType[crashedError](err)
-	return is && execute(ctx, d.snapshot, "ROLLBACK", "SET lock_wait_timeout = 5", "CHECK TABLE "+crashed.table,
-		"FLUSH LOCAL TABLES "+crashed.table, "SELECT 1 FROM "+crashed.table+" LIMIT 1", "SET lock_wait_timeout = DEFAULT") == nil
-}
 
 // withBackupLock calls work while no definition and no row of a MyISAM table can change. Other rows can.
 func (m *mariaDB) withBackupLock(ctx context.Context, work func() error) error {
@@ -186,8 +165,11 @@ func (m *mariaDB) readDefinitions(ctx context.Context, d *dump) error {
 	if err != nil {
 		return err
 	}
+	if err := d.readServerState(ctx); err != nil {
+		return err
+	}
 	// --insert-ignore keeps the accounts that a new server has already.
-	return m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users", "--insert-ignore")
+	return m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users,servers", "--insert-ignore")
 }
 
 // onlyControl matches the statements in a log of rows that change no definition.
@@ -306,7 +288,6 @@ func (d *dump) write(ctx context.Context, to io.Writer) error {
 	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;\n%s\n%s", d.file, d.offset, d.before.Bytes(), loadSession)
 	_, _ = d.lockedRows.WriteTo(w)
 	if err := d.writeTables(ctx, w, false); err != nil {
-		d.reopenCrashed(ctx, err) // for the next run
 		return err
 	}
 	_, _ = fmt.Fprintf(w, "SET system_versioning_insert_history = 0;\n%s", d.after.Bytes())
@@ -321,7 +302,8 @@ func (d *dump) writeTables(ctx context.Context, w io.Writer, locked bool) error 
 		}
 		err := t.write(ctx, d.snapshot, w)
 		if server, is := errors.AsType[*mysql.MySQLError](err); is && slices.Contains(crashedNumbers, server.Number) {
-			err = crashedError{err, t.name}
+			// A repair can drop rows, so it is left to an operator.
+			err = fmt.Errorf("%w: run REPAIR TABLE %s, and compare the replicas", err, t.name)
 		}
 		if err != nil {
 			return fmt.Errorf("dump %s: %w", t.name, err)
