@@ -45,7 +45,7 @@ func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (R
 		}
 	}
 	owner, _ := cfg.withSameFile(status).owner(status, run.To) // a node with an older release ignores the request
-	run.State, run.LowTTL, run.Owner, run.Operators = Requested, false, cmp.Or(owner, cfg.Node), plan.Approvals
+	run.State, run.LowTTL, run.Owner, run.Operators = Requested, false, cmp.Or(owner, cfg.Node), max(plan.Approvals, 1)
 	if n := len(all.runs); n > 0 {
 		run.LastStart = all.runs[n-1].Started
 	}

@@ -52,6 +52,8 @@ type Cluster struct {
 	Folders func() appfolder.States
 	// Places returns the state of the places at which datasets are restored, from the reports of all nodes.
 	Places func() []restorer.Status
+	// Try is restorer.Asker.Try.
+	Try func(ctx context.Context, site string, c replication.Choice) error
 	// Guests returns the state of the machines that plans can move, from the reports of all hypervisors.
 	Guests func() []fencer.Status
 

@@ -129,25 +129,20 @@ func TestSecondRepairIsNotRolledBack(t *testing.T) {
 	w.expect(t, []string{fmt.Sprint(refused)}, "can't be rolled back")
 }
 
-// TestSecondRepairIsDeclined can't be rolled back either, but must not ask for ever or restore anything.
+// TestSecondRepairIsDeclined must leave the first one as it is, and restore nothing.
 func TestSecondRepairIsDeclined(t *testing.T) {
-	var declined Run
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
 		w.locked(func() { w.sites["city-a"].Kept = true })
-		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
+		first := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.State == Paused })
 		w.locked(func() { w.sites["city-a"].Kept = false })
-		run := w.follow(ctx, Request{Kind: Failover}, func(Run) bool { return true })
-		run = w.await(ctx, run.ID, func(r Run) bool { return r.Question != nil })
-		if err := w.console().Command(ctx, Command{Run: run.ID, Action: "abort", Question: run.Question, Author: "ann"}); err != nil {
-			t.Error(err)
+		second := w.follow(ctx, Request{Kind: Failover}, func(Run) bool { return true })
+		w.reply(ctx, second.ID, "abort", anyQuestion)
+		if a, b := w.stateOf(ctx, first.ID), w.stateOf(ctx, second.ID); a != Paused || b != RolledBack {
+			t.Errorf("the runs are %s and %s, expected that only the second one has ended", a, b)
 		}
-		declined = w.await(ctx, run.ID, func(r Run) bool { return r.State == Paused })
 		w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.promoted() })
 	})
-	if declined.Question != nil || len(declined.RestoreTasks()) > 0 {
-		t.Errorf("found the question %v and the tasks %v, expected none", declined.Question, declined.RestoreTasks())
-	}
-	w.expect(t, recordTexts(declined), "paused: not confirmed by ann")
+	w.expect(t, nil)
 }
 
 // TestAdviceForReplicasRestoresNothing has the advice after the last failed rebuild.

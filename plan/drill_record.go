@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -153,6 +154,17 @@ func LastPassed(drills []Run, plan string) (last *Run) {
 		}
 	}
 	return last
+}
+
+// LastRestored returns the start of the newest drill that has restored a dataset from a store and has passed, or zero.
+func LastRestored(drills []Run, dataset, store string) time.Time {
+	restored := func(d DrillData) bool { return d.Dataset == dataset && d.Store == store }
+	for _, r := range slices.Backward(drills) {
+		if r.Passed() && !r.Drill.Foreign && slices.ContainsFunc(r.Drill.Data, restored) {
+			return r.Started
+		}
+	}
+	return time.Time{}
 }
 
 // Follow sets PreviousDrill.

@@ -32,9 +32,10 @@ type Hook struct {
 // hooks is the resource that starts applications at the target, and stops them at the source.
 type hooks struct {
 	*execution
-	started   bool  // the program of the hook start has succeeded
-	stopped   bool  // the program of the hook fence has run
-	stopError error // why applications may still run; nil if that program has succeeded for all sites
+	started   bool      // the program of the hook start has succeeded
+	stopped   bool      // the program of the hook fence has run
+	stopError error     // why applications may still run; nil if that program has succeeded for all sites
+	failedAt  time.Time // when that program has failed; zero if it has not
 
 	failures map[string]hookFailure // by program, until it succeeds
 }
@@ -101,30 +102,64 @@ func (h *hooks) checkStopped(context.Context) Condition {
 	switch {
 	case !h.stopped:
 		return Condition{Text: "applications at the source are running", Change: "stop them, and block writes"}
+	case h.askStopped() != nil:
+		return *h.askStopped()
 	case h.stopError != nil:
 		return Condition{Met: true, Partial: true, remarks: []string{"Applications there may still run: " + h.stopError.Error()}}
 	}
 	return Condition{Met: true}
 }
 
-// stop runs the program of the hook fence until it has succeeded. An unplanned run tries only once,
-// because the program may not reach a lost source.
-func (h *hooks) stop(ctx context.Context) error {
-	if h.stopped {
+// askStopped returns the question of a restore in place whose hook fence has failed, or nil. Its applications would go on
+// with the former data.
+func (h *hooks) askStopped() *Condition {
+	if h.failedAt.IsZero() || !h.run.inPlace() {
 		return nil
 	}
+	stopped := Statement{Instance: Instance{"the application", h.run.To}, Fault: "hooks.fence has failed", Since: h.failedAt}
+	return h.ask(Question{Statements: []Statement{stopped}, Warnings: []string{words.OneLine(h.stopError.Error())}})
+}
+
+// stop runs the program of the hook fence. Nothing else is fenced while that leaves a question open.
+func (h *hooks) stop(ctx context.Context) error {
+	if !h.stopped {
+		if err := h.runFence(ctx); err != nil {
+			return err
+		}
+	}
+	if h.askStopped() != nil {
+		return errInProgress
+	}
+	return nil
+}
+
+// runFence returns an error if the program must be repeated. An unplanned run tries only once, because the program may
+// not reach a lost source.
+func (h *hooks) runFence(ctx context.Context) error {
 	absent := h.absent(ctx)
-	err := h.runHook(ctx, h.plan.Fence.Exec, h.fenceTimeout(!h.run.Planned()))
+	err := h.runHook(ctx, h.plan.Fence.Exec, h.fenceTimeout(h.sourceMayBeLost(ctx)))
 	if err != nil && (h.run.Planned() || ctx.Err() != nil) {
 		return err
+	}
+	if err != nil {
+		h.failedAt = time.Now().UTC()
 	}
 	if len(absent) > 0 && slices.ContainsFunc(h.plan.Fence.Exec, func(arg string) bool { return strings.Contains(arg, "{from}") }) {
 		err = fmt.Errorf("the hook has left out %s, which is unreachable", words.Join(absent, ", "))
 	}
 	if h.stopped, h.stopError = true, err; err != nil {
-		h.log.Warn("the run continues without the hook fence", "error", err)
+		h.log.Warn("the hook fence has not stopped all applications", "error", err)
 	}
 	return nil
+}
+
+// sourceMayBeLost reports whether the run must expect that the hook fence hangs.
+func (h *hooks) sourceMayBeLost(ctx context.Context) bool {
+	if !h.run.inPlace() {
+		return !h.run.Planned()
+	}
+	status, _ := h.cluster.State(ctx) // fails only while the node stops
+	return overlap(h.run.From, unreachableSites(status))
 }
 
 func (h *hooks) undoStop(ctx context.Context) Condition {

@@ -95,7 +95,26 @@ func (q Question) Consequences() []string {
 	if len(restored) > 0 {
 		list = append(list, "Data loss: "+strings.Join(restored, "; ")+". The present data is kept beside the restored one.")
 	}
-	return slices.Concat(list, q.effects(), q.membership())
+	return slices.Concat(list, q.timeGaps(), q.effects(), q.membership())
+}
+
+// timeGaps compares the restored files with the first restored database. All databases get the same time.
+func (q Question) timeGaps() (list []string) {
+	i := slices.IndexFunc(q.Losses, func(l policy.Loss) bool {
+		return l.Condition == policy.LossEarlierTime || l.Condition == policy.LossEndOfLog
+	})
+	for _, files := range q.Losses {
+		if i < 0 || files.Condition != policy.LossEarlierPoint && files.Condition != policy.LossLastPoint {
+			continue
+		}
+		switch gap := q.Losses[i].Since.Sub(files.Since).Round(time.Second); {
+		case gap > 0:
+			list = append(list, fmt.Sprintf("%s is %s older than %s, whose rows can name files that are missing.", files.Object, words.Exact(gap), q.Losses[i].Object))
+		case gap < 0:
+			list = append(list, fmt.Sprintf("%s is %s newer than %s.", files.Object, words.Exact(-gap), q.Losses[i].Object))
+		}
+	}
+	return list
 }
 
 // restoredUntil describes the end of restored data, such as "after 09:55:00"; "" for the loss of a copy.
@@ -112,6 +131,9 @@ func restoredUntil(l policy.Loss) string {
 	end := timeOfDay(l.Since)
 	if l.OtherDay {
 		end = l.Since.UTC().Format(time.DateTime)
+	}
+	if l.Hours > 0 {
+		reason += ", which gives up about " + words.Count(l.Hours, "hour")
 	}
 	if !l.Failed.IsZero() {
 		reason += fmt.Sprintf(", at most %s if the source accepted no writes after %s%s", l.AtMost, timeOfDay(l.Failed), GoalText("RPO", l.AtMost, l.Goal))

@@ -95,10 +95,16 @@ func (r *Runner) launch(ctx context.Context, cfg Config, plan Plan, run Run, all
 	if run.SkipApprovals = run.SkipApprovals && plan.Approvals > 1; run.SkipApprovals {
 		run.Confirmed = []Confirmation{Confirmation{Author: run.Author, At: run.Started}.bypassing(plan.Approvals)}
 	}
-	if run.needsApprovals(plan) {
+	if run.needsApprovals(plan) || run.endsAnother(all, cfg) {
 		return r.request(ctx, cfg, plan, run)
 	}
 	return r.begin(ctx, cfg, plan, run, all)
+}
+
+// endsAnother reports whether a restore in place would end another run. It must ask its question first.
+func (r *Run) endsAnother(all records, cfg Config) bool {
+	competes := func(other Run) bool { return r.competes(&other, cfg) }
+	return r.inPlace() && !r.SkipApprovals && r.Group == nil && slices.ContainsFunc(all.runs, competes)
 }
 
 // assign sets the first owner of a run. It returns an error if there is none, or if another run must end before.
@@ -186,7 +192,7 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if err != nil {
 		return nil, run, err
 	}
-	run.From, run.To = plan.From, plan.To
+	run.From, run.To = plan.From, r.target(ctx, plan)
 	if q.Kind == Failback {
 		run.From, run.To = []policy.SiteID{plan.To}, r.returnsTo(ctx, plan, status)
 	}
@@ -301,6 +307,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 		return nil
 	case r.Database != "" && other.Database == "": // r would leave its services and datasets halfway
 	case r.Dataset != "" && !r.sameObject(other.Request): // r would leave its other data fenced, even if nobody confirms r
+	case r.inPlace() && other.To != r.To && !other.Blocked.IsZero(): // r would not lift the fences of the other run
 	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run
 		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
 	case !r.Planned():

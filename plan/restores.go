@@ -19,16 +19,20 @@ import (
 type restores struct {
 	*execution
 	preview preview
+	trials  trials
+	damaged []replication.Choice // by their trials
 	last    lastState
 	first   map[string]uint64 // by dataset: the order for its first recovery point after the restore
 	moved   map[string]bool   // by dataset: the target has become its source
+	// spreading has the orders for the copies of restored files.
+	spreading map[storedAt]uint64
 }
 
 func newRestores(x *execution) resource {
 	if len(x.plan.Restorable) == 0 {
 		return nil
 	}
-	return &restores{execution: x, first: map[string]uint64{}, moved: map[string]bool{}}
+	return &restores{execution: x, first: map[string]uint64{}, moved: map[string]bool{}, spreading: map[storedAt]uint64{}}
 }
 
 func (r *restores) action(s Step) *action {
@@ -60,7 +64,7 @@ func (r *restores) prefer(_ context.Context, sites []policy.SiteID) []policy.Sit
 	return slices.DeleteFunc(sites, func(site policy.SiteID) bool {
 		return slices.ContainsFunc(r.plan.Restorable, func(d replication.Dataset) bool {
 			_, there := d.PlaceAt(string(site))
-			return !there && d.Points.Database == nil
+			return !there && d.Points.Database == nil && d.PlacesCopy() == nil
 		})
 	})
 }
@@ -176,11 +180,18 @@ func (r *restores) checkProtected(ctx context.Context) Condition {
 		return unchecked(err)
 	}
 	var parts []Condition
+	for _, d := range r.restoredCopies() {
+		for _, at := range r.otherStores(d) {
+			parts = append(parts, r.checkSpread(ctx, at))
+		}
+	}
 	for _, s := range all {
 		if order, ordered := r.first[s.Dataset]; ordered && r.stored(s).Versions.Hidden != nil { // only an operator ends that
 			parts = append(parts, Condition{Text: s.Dataset + " has no backups: " + r.stored(s).Reason}.tolerated())
 		} else if ordered {
 			parts = append(parts, r.pointMade(ctx, s.Dataset, s.Store, order))
+		} else if r.awaitsCopy(ctx, s) {
+			parts = append(parts, Condition{Text: "a recovery point of " + s.Dataset + " follows that copy"})
 		} else if r.copiesDisks(s) && r.moved[s.Dataset] {
 			parts = append(parts, Condition{Text: "recovery points follow the copy of the disks"})
 		} else {
@@ -198,7 +209,7 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 	for _, d := range r.plan.Restorable {
 		last, _ := records.lastRestore(d.Name)
 		s, there := last.installedAt(d.Name, r.run.To)
-		if !there || s.Database != "" || slices.Contains(r.run.restoredNames(), d.Name) {
+		if !there || !d.Movable() || slices.Contains(r.run.restoredNames(), d.Name) {
 			continue
 		}
 		source, _ := r.locate(ctx, d, records) // the change names the error
@@ -223,13 +234,14 @@ func (r *restores) pointMade(ctx context.Context, dataset, store string, order u
 // protect makes the new places the sources of their datasets. That of a database follows its primary.
 func (r *restores) protect(ctx context.Context) error {
 	all, failed := r.unstored(ctx)
+	failed = errors.Join(failed, r.spread(ctx))
 	for _, s := range all {
-		if _, ordered := r.first[s.Dataset]; ordered {
+		if _, ordered := r.first[s.Dataset]; ordered || r.awaitsCopy(ctx, s) {
 			continue
 		}
 		var order uint64
 		var err error
-		if s.Database == "" && !r.moved[s.Dataset] {
+		if r.plan.restorable(s.Dataset).Movable() && !r.moved[s.Dataset] {
 			_, err = r.cluster.Replicator.SetSource(ctx, s.Dataset, string(r.run.To))
 		}
 		if r.moved[s.Dataset] = err == nil; err == nil && r.copiesDisks(s) {

@@ -39,6 +39,8 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 			var kept bool
 			s.Guest, kept = x.newGuest(ctx, d, all)
 			restored = restored || !kept
+		} else if d.PlacesCopy() != nil {
+			restored = run.inPlace() // a move brings the copy along
 		} else if !restored {
 			source, mover := x.locate(ctx, d, all) // without a store, the choice names the error
 			_, installed := mover.installedAt(d.Name, run.To)
@@ -88,6 +90,9 @@ func (x *execution) needsRestore(ctx context.Context, d replication.Dataset, m *
 // locate returns the site whose files are stored as recovery points, or "" if no store answers. It also
 // returns the last run that has moved the files since that site became their source, or the zero value.
 func (x *execution) locate(ctx context.Context, d replication.Dataset, all records) (policy.SiteID, Run) {
+	if d.PlacesCopy() != nil {
+		return x.copySource(ctx, d.PlacesCopy()), Run{}
+	}
 	mover, _ := all.lastRestore(d.Name)
 	now, err := x.cluster.Replicator.Direction(ctx, d.Name)
 	if err != nil {
@@ -101,7 +106,7 @@ func (x *execution) locate(ctx context.Context, d replication.Dataset, all recor
 
 // choose returns the restores of the run with the state that the stores have for it now.
 func (r *restores) choose(ctx context.Context) ([]Restore, error) {
-	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), string(r.run.To), r.run.At, r.run.AsOf)
+	choices, err := r.cluster.Replicator.Choose(ctx, r.run.restoredNames(), string(r.run.To), r.run.At, r.run.AsOf, r.damaged...)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +148,7 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	a.elsewhere, a.needed = true, true
 	a.warnings = append(a.warnings, r.warnings()...)
 	a.obstacles = append(a.obstacles, r.run.drillObstacles(r.lastDrill(ctx), r.plan.RollbackAfter)...)
-	all, err := r.expected(ctx)
+	all, failedTrials, err := r.tried(ctx, status) // first: a trial renews the facts about its place
 	if err != nil {
 		o := words.NewObstacle(words.OneLine(err.Error()), "see pharos replication status")
 		switch refused, named := errors.AsType[*replication.TimeError](err); {
@@ -156,13 +161,16 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 		return a, ctx.Err()
 	}
 	failed, _ := failedSince(status, r.plan.Services, r.run.From)
+	a.obstacles = append(a.obstacles, failedTrials...)
 	for _, s := range all {
-		a.obstacles = append(a.obstacles, r.obstacles(s, status)...)
+		a.obstacles = append(a.obstacles, r.obstacles(ctx, s, status)...)
 		a.question.Losses = append(a.question.Losses, r.loss(s, failed))
 		if o, broken := r.staleLog(s); broken {
 			a.obstacles = append(a.obstacles, o)
 		}
-		if s.Warning != "" {
+		if s.Behind { // a rescue restores what it can
+			a.obstacles = append(a.obstacles, words.NewObstacle(s.Dataset+": "+s.Warning, "see pharos backup list "+s.Dataset))
+		} else if s.Warning != "" {
 			a.warnings = append(a.warnings, s.Dataset+": "+s.Warning)
 		}
 		if report, reported := r.place(r.plan.restorable(s.Dataset)); reported {
@@ -172,7 +180,7 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	if a.obstacles, a.expected = append(a.obstacles, r.shortages(all)...), all; !r.run.Planned() {
 		a.restores = all
 	}
-	return a, nil
+	return a, ctx.Err()
 }
 
 // assessKept inspects the files that the run leaves as they are, and the site of the services.
@@ -184,6 +192,12 @@ func (r *restores) assessKept(ctx context.Context, status policy.Status) (a asse
 	all, err := readRecords(ctx, r.cluster)
 	for _, d := range r.plan.Restorable {
 		if d.Points.Database != nil || slices.Contains(r.run.restoredNames(), d.Name) {
+			continue
+		}
+		if d.PlacesCopy() != nil {
+			if r.run.earlier() {
+				a.warnings = append(a.warnings, fmt.Sprintf("%s is restored only where its service runs: repeat this command after the run", d.Name))
+			}
 			continue
 		}
 		source, mover := r.locate(ctx, d, all)
@@ -238,7 +252,7 @@ func (r *Run) installedAt(dataset string, site policy.SiteID) (Restore, bool) {
 }
 
 // obstacles returns the reasons why a restore would fail, or a planned run would wait in vain.
-func (r *restores) obstacles(s Restore, status policy.Status) (list []words.Obstacle) {
+func (r *restores) obstacles(ctx context.Context, s Restore, status policy.Status) (list []words.Obstacle) {
 	d := r.plan.restorable(s.Dataset)
 	place, configured := d.PlaceAt(string(r.run.To))
 	switch report, reported := r.place(d); {
@@ -250,9 +264,15 @@ func (r *restores) obstacles(s Restore, status policy.Status) (list []words.Obst
 		list = append(list, words.NewObstacle(fmt.Sprintf("node %s does not report its place", place.Node), "install the same file on all nodes, and run pharos reload there").VitalIf(true))
 	default:
 		list = report.Obstacles(s.Choice)
+		if member := findLag(r.cluster.Lag(), s.Database).Member(place.Site); report.Idle && member.Known() {
+			list = append(list, words.NewObstacle("its server runs, but not in "+place.Path, "name the data directory of that server as the path of its place, or stop the server if its files are deleted").VitalIf(r.run.inPlace()))
+		}
 		if report.Runs() && !r.run.inPlace() {
 			list = append(list, words.NewObstacle("the machine runs there, and would be shut down and replaced", "make sure that it has no newer data, and shut it down"))
 		}
+	}
+	if files := d.PlacesCopy(); files != nil && r.copySource(ctx, files) != r.run.To {
+		list = append(list, words.NewObstacle(files.Name+" is not copied from there, so its copy would replace the restored files", "see pharos replication status "+files.Name).VitalIf(true))
 	}
 	if at := r.stored(s); r.run.Planned() && slices.Contains([]replication.Condition{replication.Blocked, replication.Failing, replication.Paused}, at.Condition) {
 		cause := fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition)
@@ -283,6 +303,9 @@ func (r *restores) warnings() (list []string) {
 		if place, _ := d.PlaceAt(string(r.run.To)); r.run.inPlace() && place.Stop == nil && len(r.plan.Fence.Exec) == 0 {
 			list = append(list, "neither stop nor a hook fence stops the users of "+d.Name+": restart them after the run, or they may write to the former data")
 		}
+		if left := d.NotRestored(); len(left) > 0 {
+			list = append(list, fmt.Sprintf("%s is restored without the files of exclude (%s)", d.Name, words.Some(left)))
+		}
 	}
 	if !r.run.earlier() {
 		return list
@@ -292,7 +315,9 @@ func (r *restores) warnings() (list []string) {
 		flag = "--as-of"
 	}
 	for _, name := range r.plan.datasetNames() {
-		list = append(list, name+" is a copy of objects, which has only its latest state: "+flag+" does not apply to it")
+		if !slices.ContainsFunc(r.restoredCopies(), func(d *replication.Dataset) bool { return d.Name == name }) {
+			list = append(list, name+" is a copy of objects, which has only its latest state: "+flag+" does not apply to it")
+		}
 	}
 	for _, name := range r.run.promotedDatabases() {
 		list = append(list, name+" has no recovery points in this plan, so it keeps its latest state: "+flag+" does not apply to it")
@@ -315,6 +340,9 @@ func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
 		l.Condition = policy.LossEndOfLog
 	default:
 		l.Condition = policy.LossEarlierTime
+	}
+	if r.run.earlier() { // a time of day can mean yesterday
+		l.Hours = int(r.run.Started.Sub(l.Since).Round(time.Hour) / time.Hour)
 	}
 	l.OtherDay = l.Since.Format(time.DateOnly) != r.run.Started.UTC().Format(time.DateOnly)
 	return l

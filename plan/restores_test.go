@@ -160,7 +160,7 @@ func (w *world) followUntil(ctx context.Context, run Run, until func(Run) bool) 
 	for end := time.Now().Add(5 * time.Minute); !until(run) && !past(end); time.Sleep(tick) {
 		r := w.console()
 		all, _ := readRecords(ctx, r.cluster)
-		if now, err := all.find(run.ID); err == nil {
+		if now, err := all.findAny(run.ID); err == nil {
 			run = now
 		}
 		if run.Question != nil {

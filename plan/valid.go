@@ -31,7 +31,8 @@ func (r *Run) followsPlan(p *Plan) bool {
 	switch r.Kind {
 	case Switchover, Failover:
 		again := len(r.Restores) > 0 && slices.Equal(r.From, target) // to an earlier time, after the move
-		return r.To == p.To && (again || subset(r.From, p.From) && len(r.From) <= len(p.From))
+		served := p.servedFiles() != nil && slices.Contains(p.From, r.To)
+		return (r.To == p.To || served) && (again || subset(r.From, p.From) && len(r.From) <= len(p.From))
 	case Failback:
 		return slices.Contains(p.From, r.To) && slices.Equal(r.From, target)
 	}

@@ -34,6 +34,8 @@ type vault struct {
 	slowUntil time.Time     // an ordered recovery point makes progress until then
 	stalled   bool          // the log is not stored
 	damaged   bool          // each attempt fails halfway
+	untried   error         // the result of trials
+	lostFrom  uint64        // the first state in which trials find damage; 0 for none
 }
 
 type storedState struct {
@@ -196,7 +198,7 @@ func (w *world) reportedPlaces() (list []restorer.Status) {
 	return list
 }
 
-func (p *process) Choose(_ context.Context, datasets []string, _ string, at, asOf time.Time) (list []replication.Choice, err error) {
+func (p *process) Choose(_ context.Context, datasets []string, _ string, at, asOf time.Time, damaged ...replication.Choice) (list []replication.Choice, err error) {
 	err = p.do("choose", func() error {
 		if at.After(time.Now()) {
 			return errors.New("that time is in the future")
@@ -205,6 +207,9 @@ func (p *process) Choose(_ context.Context, datasets []string, _ string, at, asO
 			states := p.w.vault.states[name]
 			i := len(states) - 1
 			for limit := cmp.Or(at, asOf); i >= 0 && !limit.IsZero() && states[i].at.After(limit); {
+				i--
+			}
+			for slices.ContainsFunc(damaged, func(c replication.Choice) bool { return c.Dataset == name && int(c.Serial) == i }) {
 				i--
 			}
 			if i < 0 {
@@ -219,6 +224,19 @@ func (p *process) Choose(_ context.Context, datasets []string, _ string, at, asO
 		return nil
 	})
 	return list, err
+}
+
+func (p *process) try(_ context.Context, _ string, c replication.Choice) error {
+	return p.do("", func() error {
+		if p.w.vault.lostFrom > 0 && c.Serial >= p.w.vault.lostFrom {
+			return restorer.ErrDamaged
+		}
+		return p.w.vault.untried
+	})
+}
+
+func (p *process) AcceptRestored(ctx context.Context, dataset, target string) (uint64, error) {
+	return p.RunNow(ctx, dataset, target)
 }
 
 func (p *process) Restored(context.Context, replication.Choice, string, time.Time) (order uint64, err error) {

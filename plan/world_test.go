@@ -195,6 +195,7 @@ func (w *world) boot(ctx context.Context, n *node) {
 		Lag: w.lag, OwnLag: func() []lag.Status { return nil }, Copies: w.copies, Replicator: p, Members: members, Fenced: p.guard.Fenced,
 		Places: w.reportedPlaces, Folders: func() appfolder.States { return w.folders },
 		Guests:  w.reportedGuests,
+		Try:     p.try,
 		Publish: p.publish,
 	}, slog.New(slog.DiscardHandler))
 	p.runner.host, p.runner.kinds = host{p.dial, p.exec, w.executable}, w.kinds

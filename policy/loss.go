@@ -37,6 +37,8 @@ type Loss struct {
 	Donor SiteID `json:"donor,omitempty"`
 	// OtherDay reports that Since of a restore is not on the day of its run, so that texts need the date.
 	OtherDay bool `json:"other_day,omitempty"`
+	// Hours is the rounded time from Since to the run, if an operator has named an earlier state.
+	Hours int `json:"hours,omitzero"`
 }
 
 // Worst returns the loss without a catch-up.

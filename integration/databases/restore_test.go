@@ -21,6 +21,7 @@ func testRestore(t *testing.T, engine string, create func(t *testing.T) restorab
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T, restorable){
 		"no-replica": testNoReplica, "sites-lost": testRestoreAfterLoss, "repair": testRepair, "repair-pair": testRepairPair,
+		"obstacles": testObstacles,
 	} {
 		var options []tier.Option
 		if engine+"/"+name == shortRestore {

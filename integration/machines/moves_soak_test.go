@@ -1,6 +1,7 @@
 package machines
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,29 @@ func TestSoakRollbackOfMachines(t *testing.T) {
 	s.expectWrites(c, "127.0.86.1")
 	if found := s.remote.hv.Machines(); len(found) > 0 {
 		t.Errorf("found %s at the target, expected no machines", found)
+	}
+}
+
+// TestSoakFirmwareObstacle has a build of UEFI that the target can neither use nor replace. No request of a customer may fail.
+func TestSoakFirmwareObstacle(t *testing.T) {
+	tier.Soak(t, 3*time.Minute)
+	s := newTwoSites(t, "5m", "web-1")
+	web, folder := s.city.hv.Machine("web-1"), s.city.hv.Dir
+	web.Shutdown()
+	hypervisor.Run(t, "cp", "/usr/share/OVMF/OVMF_CODE.fd", "/usr/share/OVMF/OVMF_VARS.fd", folder)
+	const firmware = "<loader readonly='yes' type='pflash'>%s/OVMF_CODE.fd</loader><nvram template='%[1]s/OVMF_VARS.fd'>%[1]s/web-1_VARS.fd</nvram></os>"
+	s.city.hv.DefineXML(strings.Replace(web.XML(), "</os>", fmt.Sprintf(firmware, folder), 1))
+	web.Boot()
+	s.city.expect(0, "backup run web-1")
+
+	c := s.startCustomer()
+	s.expectWrites(c, "127.0.86.1")
+	before, process := c.failed.Load(), s.city.hv.Virsh("domid", "web-1")
+	s.remote.await("switchover shop --dry-run", "outside of the usual folders", "no equal build")
+	s.remote.expect(1, "switchover shop --reason test", "no equal build")
+	s.expectWrites(c, "127.0.86.1")
+	if failed := c.failed.Load() - before; failed > 0 || s.city.hv.Virsh("domid", "web-1") != process {
+		t.Errorf("found %d failed requests and the machine %s, expected that it has never stopped", failed, web.State())
 	}
 }
 

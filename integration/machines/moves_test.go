@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -146,6 +147,7 @@ type customer struct {
 	mu     sync.Mutex
 	stored map[string][]string // the acknowledged writes, by machine
 	last   map[string]string   // the load balancer of the last of them
+	failed atomic.Int64        // the number of requests that were not acknowledged
 }
 
 func (s *twoSites) startCustomer() *customer {
@@ -162,14 +164,17 @@ func (s *twoSites) startCustomer() *customer {
 				<-tick
 				answer, err := resolver.LookupNetIP(s.t.Context(), "ip4", "www.shop.example.")
 				if err != nil {
+					c.failed.Add(1)
 					continue
 				}
 				value := fmt.Sprintf("at=%s&n=%d", name, n)
-				if page, _ := hypervisor.Get(fmt.Sprintf("http://%s:%d/cgi-bin/write?%s", answer[0], s.port, value)); page == "stored" {
-					c.mu.Lock()
-					c.stored[name], c.last[name] = append(c.stored[name], value), answer[0].String()
-					c.mu.Unlock()
+				if page, _ := hypervisor.Get(fmt.Sprintf("http://%s:%d/cgi-bin/write?%s", answer[0], s.port, value)); page != "stored" {
+					c.failed.Add(1)
+					continue
 				}
+				c.mu.Lock()
+				c.stored[name], c.last[name] = append(c.stored[name], value), answer[0].String()
+				c.mu.Unlock()
 			}
 		})
 	}

@@ -70,6 +70,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 		r.s.Replication.Datasets = append(r.s.Replication.Datasets, d)
 	})
 	r.validateMachines(n)
+	r.validatePlaceStores(n)
 }
 
 // patterns reads a list of patterns as in .gitignore.

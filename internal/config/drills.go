@@ -129,8 +129,9 @@ func foldersAt(p plan.Plan) map[string]string {
 	}
 	for _, d := range p.Datasets {
 		for _, l := range d.Stores() {
-			if l.Site == string(p.To) && l.Dir != "" {
-				folders[filepath.Join(l.Dir, l.Prefix)] = d.Name
+			path := filepath.Join(l.Dir, l.Prefix)
+			if restored := p.InPlace() && folders[path] != ""; l.Site == string(p.To) && l.Dir != "" && !restored {
+				folders[path] = d.Name
 			}
 		}
 	}

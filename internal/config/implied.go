@@ -38,6 +38,9 @@ func (r *settingsReader) impliedPlan(d replication.Dataset, site policy.SiteID) 
 			needed = other.Services
 		}
 	}
+	if followed := d.PlacesCopy(); followed != nil { // the run keeps it at the site with the restored files
+		needed = append(slices.Clone(needed), policy.ServiceID(followed.Service))
+	}
 	for _, s := range r.s.Policy.Services {
 		if (slices.Contains(needed, s.ID) || slices.Contains(s.Needs.Databases, d.DatabaseName())) && hasEndpoint(s, site) {
 			p.Services, p.TTLFloor = append(p.Services, s.ID), max(p.TTLFloor, s.TTLFloor)

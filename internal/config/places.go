@@ -1,7 +1,9 @@
 package config
 
 import (
+	"cmp"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -58,17 +60,62 @@ func (r *settingsReader) validatePlacePath(n *yamlNode, p replication.RestorePla
 		r.errorf(n.get("path"), "found /, expected a path that can be renamed")
 		return
 	}
-	stores := r.s.Replication.Stores
-	for _, name := range slices.Sorted(maps.Keys(stores)) {
-		if s := stores[name]; s.Dir != "" && s.Local(p.Node, p.Site) && nested(s.Dir, p.Path) {
-			r.errorf(n.get("path"), "found %s, which overlaps with the store %s (%s): expected another path", p.Path, name, s.Dir)
-		}
-	}
 	for _, d := range r.s.Replication.Datasets {
 		if other, _ := d.PlaceAt(p.Site); other.Node == p.Node && nested(other.Path, p.Path) {
 			r.errorf(n.get("path"), "found %s, which overlaps with the place of dataset %s (%s): expected another path", p.Path, d.Name, other.Path)
 		}
 	}
+}
+
+// validatePlaceStores rejects places that overlap with a store, and sets Points.Copy for those that may. All datasets must be known.
+func (r *settingsReader) validatePlaceStores(datasets *yamlNode) {
+	stores := r.s.Replication.Stores
+	for _, d := range r.s.Replication.Datasets {
+		list := datasets.get(d.Name).get("restore")
+		for i, p := range d.Places() {
+			if p.Path == "/" {
+				continue // it has an error of its own
+			}
+			n := placeNode(list, p)
+			followed, own := r.copyAt(d, p)
+			for _, name := range slices.Sorted(maps.Keys(stores)) {
+				if s := stores[name]; name != own && s.Dir != "" && s.Local(p.Node, p.Site) && nested(s.Dir, p.Path) {
+					r.errorf(n, "found %s, which overlaps with the store %s (%s): expected another path, or the folder of a dataset that a service needs", p.Path, name, s.Dir)
+				}
+			}
+			if i == 0 {
+				d.Points.Copy = followed
+			} else if nameOf(followed) != nameOf(d.Points.Copy) {
+				r.errorf(n, "found %s, but only some places are folders of the dataset %s: expected all or none", p.Path, cmp.Or(d.Points.Copy, followed).Name)
+			}
+		}
+	}
+}
+
+func nameOf(d *replication.Dataset) string { return cmp.Or(d, new(replication.Dataset)).Name }
+
+// placeNode returns the path of a place in its list.
+func placeNode(list *yamlNode, p replication.RestorePlace) *yamlNode {
+	for _, item := range append([]*yamlNode{list}, list.itemsOf()...) { // a single place needs no list
+		if node := item.get("node"); node != nil && node.text == p.Node {
+			return cmp.Or(item.get("path"), item)
+		}
+	}
+	return list
+}
+
+// copyAt returns the dataset that follows a service and has the place of files as a folder, with the name of that store.
+// It is nil if there is none.
+func (r *settingsReader) copyAt(files replication.Dataset, p replication.RestorePlace) (*replication.Dataset, string) {
+	for _, d := range r.s.Replication.Datasets {
+		for _, l := range d.Stores() {
+			same := l.Dir != "" && l.Local(p.Node, p.Site) && filepath.Join(l.Dir, l.Prefix) == p.Path
+			if same && d.Service != "" && d.Points == nil && files.DatabaseName() == "" {
+				return &d, l.Name
+			}
+		}
+	}
+	return nil, ""
 }
 
 // nested reports whether two clean paths are equal, or one of them is inside the other. "" is no path.

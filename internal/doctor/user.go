@@ -66,7 +66,7 @@ func hasCapability(pid int, v cap.Value) bool {
 
 // become changes the user of all threads for good.
 func become(uid, gid int, capabilities []cap.Value) error {
-	var groups []int
+	groups := []int{gid} // the unit of the node can name another group than that of its user
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
 		gid, _ = strconv.Atoi(u.Gid)
 		ids, _ := u.GroupIds() // without them, the tests are only stricter

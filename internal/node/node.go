@@ -90,6 +90,7 @@ type Node struct {
 	observer   *observe.Observer // nil unless in mode observe
 	replicator *replication.Replicator
 	restorer   *restorer.Restorer
+	trials     *restorer.Asker
 	fencer     *fencer.Fencer
 	lag        *lag.Prober
 	handover   *replication.Handover

@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
+	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/replication"
@@ -128,10 +129,14 @@ func ownReplication(all []replication.Status, node string) []replication.Status 
 }
 
 // Replication returns the state of each dataset at each target, from the node that knows it best.
-func (n *Node) Replication(context.Context) ([]replication.Status, error) {
+func (n *Node) Replication(ctx context.Context) ([]replication.Status, error) {
 	all := n.newestReplication(n.replicator.Status())
 	n.replicator.AddKeys(all, n.recoveryKeys())
-	return all, nil
+	drills, err := n.drills.Drills(ctx)
+	for i, s := range all {
+		all[i].Drilled = plan.LastRestored(drills, s.Dataset, s.Target)
+	}
+	return all, err
 }
 
 // newestReplication replaces states of this node by newer states from the reports of the others.

@@ -141,7 +141,7 @@ func (r report) permitted(by config.Node) report {
 		return own
 	}
 	roles := map[string]bool{
-		"databases": by.Roles.Probe, hostsName: by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan,
+		"databases": by.Roles.Probe, hostsName: by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan, trialsName: by.Roles.Plan,
 		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate, surveysName: by.Libvirt != "", "restore": by.Roles.Replicate,
 		"fence": by.Libvirt != "", foldersName: by.Roles.Replicate,
 	}

@@ -47,6 +47,27 @@ func (n *Node) restorePart(b *builder) (part, error) {
 	return n.supervised(p), nil
 }
 
+const trialsName = "trials"
+
+// trialsPart tells the other nodes which states the runs and dry runs of this node want to see opened.
+func (n *Node) trialsPart(b *builder) (part, error) {
+	n.trials = &restorer.Asker{Places: n.places, Changed: func() { signal(n.reportNow) }}
+	p := part{name: trialsName}
+	if b.settings.Node.Roles.Plan {
+		p.report = func() any { return n.trials.Open() }
+	}
+	return p, nil
+}
+
+// openTrials returns those of all nodes.
+func (n *Node) openTrials() []restorer.Trial {
+	all := n.trials.Open()
+	for _, from := range sections[[]restorer.Trial](&n.reports, trialsName) {
+		all = append(all, from.Value...)
+	}
+	return all
+}
+
 // restoreCapabilities returns OwnerCapabilities if the node has a place for files. For a database, root also needs to
 // start and end a server as the owner of the data directory. Any other user must be that owner.
 func restoreCapabilities(c replication.Config, root bool) (need []cap.Value) {
@@ -84,6 +105,7 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 		n.restorer.Set(nil)
 		return
 	}
+	n.restorer.SetTrials(n.openTrials())
 	// The peers come first: the runs must be at least as new as the exchanges with them.
 	peers, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []cluster.Peer { return l.Replica.Peers() })
 	runs, runsErr := n.plans.Runs(ctx)

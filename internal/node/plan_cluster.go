@@ -33,7 +33,7 @@ func (n *Node) planCluster() plan.Cluster {
 		Drills:  func(ctx context.Context) ([]plan.Run, error) { return n.drills.Drills(ctx) },
 		Folders: n.folders.states,
 		Copies:  func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
-		Members: n.memberCluster(), Fenced: n.guard.Fenced, Places: n.places, Guests: n.guests,
+		Members: n.memberCluster(), Fenced: n.guard.Fenced, Places: n.places, Try: n.trials.Try, Guests: n.guests,
 	}
 }
 

@@ -78,13 +78,24 @@ func (all *dropIns) forStores(s *config.Settings, d replication.Dataset) {
 		switch {
 		case path == "" || l.Name == "": // a path with recovery points is in no store
 		case slices.ContainsFunc(folders, func(f appfolder.Folder) bool { return f.Path == path }):
-			all.need("application-folders", l.Dir)
+			all.need("application-folders", renamable(s, l.Dir))
 		case l.Name == d.Source.Name:
 			all.need("files")
 		default:
 			all.need("directories", l.Dir)
 		}
 	}
+}
+
+// renamable returns the folder above a place of the node, or else the path itself. systemd makes it a mount point.
+func renamable(s *config.Settings, path string) string {
+	for _, d := range s.Replication.Datasets {
+		if at, _ := d.PlaceAt(string(s.Node.Site)); at.Node == string(s.Node.Name) && at.Path == path {
+			resolved, _ := safepath.Resolve(path) // a refused link must not open another folder to the node
+			return filepath.Dir(cmp.Or(resolved, path))
+		}
+	}
+	return path
 }
 
 func (all *dropIns) forSource(s *config.Settings, d replication.Dataset) {
@@ -111,8 +122,7 @@ func (all *dropIns) forPlace(s *config.Settings, d replication.Dataset) {
 	if !there || at.Node != string(s.Node.Name) || at.Path == "" {
 		return
 	}
-	path, _ := safepath.Resolve(at.Path) // a refused link must not open another folder to the node
-	above := filepath.Dir(cmp.Or(path, at.Path))
+	above := renamable(s, at.Path)
 	if d.DatabaseName() == "" {
 		all.need("restore-files", above)
 		return

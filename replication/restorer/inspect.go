@@ -22,17 +22,39 @@ const measureEvery = time.Hour
 // inspect renews the facts for dry runs until ctx ends.
 func (p *place) inspect(ctx context.Context) {
 	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
-		want := p.desired()
-		if want.target() == "" {
+		if want := p.desired(); want.target() != "" {
+			p.inspectOnce(want)
+		}
+	}
+}
+
+// facts are those of a Status that decide whether a restore can replace the data.
+type facts struct {
+	replication.Destination
+	unusable []string
+	idle     bool
+}
+
+func (p *place) inspectOnce(want desired) {
+	resolved, _ := safepath.Resolve(want.at.Path) // the inspection reports a refused link
+	path := cmp.Or(resolved, want.at.Path, p.r.folder)
+	f := facts{Destination: p.r.inspect(want.dataset, path)}
+	if want.dataset.Machine() != nil {
+		f.Destination = replication.Destination{Key: f.Key, KeyError: f.KeyError}
+	}
+	for _, argv := range [][]string{want.at.Stop, want.at.Start} {
+		if argv == nil {
 			continue
 		}
-		path, _ := safepath.Resolve(want.at.Path) // the inspection reports a refused link
-		facts := p.r.inspect(want.dataset, cmp.Or(path, want.at.Path, p.r.folder))
-		if want.dataset.Machine() != nil {
-			facts = replication.Destination{Key: facts.Key, KeyError: facts.KeyError}
+		if _, err := p.r.lookPath(argv[0]); err != nil {
+			f.unusable = append(f.unusable, shorten(err))
 		}
-		p.locked(func() { p.inspected, p.destination = want.target(), facts })
 	}
+	if want.dataset.DatabaseName() != "" {
+		used, err := hasServer(path)
+		f.idle = !used && err == nil // Destination has the cause of an error
+	}
+	p.locked(func() { p.inspected, p.facts = want.target(), f })
 }
 
 // measureFormer lists the former data until ctx ends. Measuring it can take minutes, so it does not delay inspect.

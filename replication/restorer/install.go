@@ -51,10 +51,16 @@ func (p *place) resume(ctx context.Context, at replication.RestorePlace, start b
 // swap stops the user of the path, and puts the prepared data there. It also stops it in each further attempt, because
 // the host may have started it again.
 func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
+	if now := p.r.inspect(replication.Dataset{}, p.journal.Path); now.Mounts != "" { // since the step check
+		return errors.New(now.MountObstacle().String())
+	}
 	if err := p.execute(ctx, "stop", at.Stop); err != nil {
 		return err
 	}
 	if err := p.vacate(); err != nil {
+		return err
+	}
+	if err := p.carryRecords(); err != nil {
 		return err
 	}
 	j := p.journal
@@ -63,6 +69,23 @@ func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
 		return err
 	}
 	return p.r.rename(j.prepared(), j.Path)
+}
+
+// carryRecords moves the records and the trash of a store from the former data to the prepared data. No copy can create
+// them anew while the path is missing.
+func (p *place) carryRecords() error {
+	j := p.journal
+	if j.Former == "" {
+		return nil
+	}
+	records := filepath.Join(j.Former, replication.RecordFolder)
+	if there, _ := exists(records); !there { // it is no store, or not even a folder
+		return nil
+	}
+	if err := p.r.rename(records, filepath.Join(j.prepared(), replication.RecordFolder)); err != nil {
+		return err
+	}
+	return p.r.sync(j.prepared())
 }
 
 // vacate moves the data at the path to a name that is not in use.
@@ -121,6 +144,15 @@ func (p *place) finish(ctx context.Context, at replication.RestorePlace, start b
 // serverFiles exist in a data directory only while PostgreSQL or MariaDB uses it.
 var serverFiles = []string{"postmaster.pid", "ibtmp1", "ddl_recovery.log"}
 
+func hasServer(dir string) (bool, error) {
+	for _, name := range serverFiles {
+		if found, err := exists(filepath.Join(dir, name)); found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
 // checkServer returns an error if no server uses the restored data of a database. With a wrong path, start has started
 // the server with its former data, which the run would take for the restored data.
 func (p *place) checkServer() error {
@@ -130,10 +162,8 @@ func (p *place) checkServer() error {
 	if points == nil || points.Database == nil {
 		return nil
 	}
-	for _, name := range serverFiles {
-		if found, err := exists(filepath.Join(p.journal.Path, name)); found || err != nil {
-			return err
-		}
+	if used, err := hasServer(p.journal.Path); used || err != nil {
+		return err
 	}
 	return fmt.Errorf("start has succeeded, but no server runs in %s: make it the data directory of that server", p.journal.Path)
 }

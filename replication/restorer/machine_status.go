@@ -112,7 +112,9 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 // Obstacles returns the reasons why a state can't be restored at the place, but for Shortages. They are vital if the restore would fail.
 func (s Status) Obstacles(c replication.Choice) []words.Obstacle {
 	if c.Machine == nil {
-		return s.Destination.Obstacles(c)
+		return append(s.Destination.Obstacles(c), words.Each(s.Unusable, func(cause string) words.Obstacle {
+			return words.NewObstacle("the node can't run stop or start ("+cause+")", "install that program, or correct its place").VitalIf(true)
+		})...)
 	}
 	host := cmp.Or(s.Host, &machine.Host{Error: "it has not answered yet"})
 	return append(s.KeyObstacles(c), host.Obstacles(s.Machine, *c.Machine, s.Place)...)

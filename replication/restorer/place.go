@@ -45,19 +45,22 @@ type place struct {
 	wake     chan struct{} // the desired state has changed
 	measure  chan struct{} // there is new former data
 	exported chan struct{} // there is a new export
+	asked    chan struct{} // there is a new trial
 
 	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
-	want        desired
-	journal     journal
-	progress    *transfer.Progress // nil unless data is being prepared
-	cancel      context.CancelFunc // ends the preparation; nil like progress
-	turn        *turn              // nil unless it restores, or waits for that
-	failure     failure
-	inspected   string // the target that destination describes
-	destination replication.Destination
-	former      []FormerData
-	waiting     string             // see Boot
-	exports     map[string]*export // by ID
+	want      desired
+	journal   journal
+	progress  *transfer.Progress // nil unless data is being prepared
+	cancel    context.CancelFunc // ends the preparation; nil like progress
+	turn      *turn              // nil unless it restores, or waits for that
+	failure   failure
+	inspected string // the target that facts describes
+	facts     facts
+	trials    []Trial
+	results   []TrialResult // one for each of trials
+	former    []FormerData
+	waiting   string             // see Boot
+	exports   map[string]*export // by ID
 }
 
 // failure describes the failed attempts in a row.
@@ -251,7 +254,9 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 // status returns the state of the place. The caller holds r.mu.
 func (p *place) status() Status {
 	at, j := p.want.at, p.journal
-	s := Status{Dataset: p.name, Node: p.r.cfg.Node, Site: p.r.cfg.Site, Path: at.Path, Destination: p.destination, Former: p.former, Exports: p.exportStatus()}
+	s := Status{Dataset: p.name, Node: p.r.cfg.Node, Site: p.r.cfg.Site, Path: at.Path, Former: p.former, Exports: p.exportStatus()}
+	s.Destination, s.Unusable, s.Idle = p.facts.Destination, p.facts.unusable, p.facts.idle
+	s.Trials = append([]TrialResult(nil), p.results...)
 	if m := p.want.dataset.Machine(); m != nil {
 		s.Machine, s.Place, s.Host, s.Former = m.Name, at.Machine, p.r.host, formerMachines(p.r.host, m.Name)
 	}

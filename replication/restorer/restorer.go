@@ -68,7 +68,7 @@ func (r *Restorer) add(dataset string) {
 	if r.places[dataset] == nil {
 		r.places[dataset] = &place{
 			r: r, name: dataset, log: r.log.With("dataset", dataset), wake: make(chan struct{}, 1), measure: make(chan struct{}, 1),
-			exported: make(chan struct{}, 1), exports: map[string]*export{},
+			exported: make(chan struct{}, 1), asked: make(chan struct{}, 1), exports: map[string]*export{},
 		}
 		r.places[dataset].update()
 		signal(r.added)
@@ -139,6 +139,7 @@ func (r *Restorer) Run(ctx context.Context) error {
 				inspectHost()
 				all.Go(ctx, func() { p.work(ctx) })
 				all.Go(ctx, func() { p.inspect(ctx) })
+				all.Go(ctx, func() { p.answerTrials(ctx) })
 				all.Go(ctx, func() { p.measureFormer(ctx) })
 				all.Go(ctx, func() { p.serveExports(ctx) })
 			}

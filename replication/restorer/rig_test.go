@@ -94,7 +94,11 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 			}
 			return replication.Prepared{Size: 3}, do("prepare", func() error { r.write(strings.TrimPrefix(dir, r.dir), "new"); return nil })
 		},
-		inspect: func(replication.Dataset, string) replication.Destination { return replication.Destination{} },
+		try: func(replication.Dataset, context.Context, replication.Choice) error {
+			return do("try", func() error { return nil })
+		},
+		lookPath: func(program string) (string, error) { return program, nil },
+		inspect:  func(replication.Dataset, string) replication.Destination { return replication.Destination{} },
 		run: func(_ context.Context, argv []string) (string, error) {
 			return "output", do(argv[0], func() error { r.running = argv[0] == "start"; return nil })
 		},

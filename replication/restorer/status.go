@@ -49,6 +49,11 @@ type Status struct {
 	Exports []Export      `json:"exports,omitempty"`
 
 	replication.Destination `json:"destination"`
+	// Unusable has an error for each of the programs stop and start that the node can't start.
+	Unusable []string `json:"unusable,omitempty"`
+	// Idle reports that the dataset is a database, and that no server uses the path.
+	Idle   bool          `json:"idle,omitempty"`
+	Trials []TrialResult `json:"trials,omitempty"`
 
 	// Task is the current task, or the last one that was installed; nil if there is neither.
 	Task     *TaskStatus  `json:"task,omitempty"`

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 
 	"golang.org/x/sys/unix"
 
@@ -16,16 +17,18 @@ import (
 
 // system has the operations that tests interrupt.
 type system struct {
-	prepare func(replication.Dataset, context.Context, replication.Choice, string, *transfer.Progress) (replication.Prepared, error)
-	inspect func(replication.Dataset, string) replication.Destination
-	run     func(ctx context.Context, argv []string) (output string, err error)
-	rename  func(from, to string) error
-	sync    func(path string) error
+	prepare  func(replication.Dataset, context.Context, replication.Choice, string, *transfer.Progress) (replication.Prepared, error)
+	try      func(replication.Dataset, context.Context, replication.Choice) error
+	lookPath func(program string) (string, error)
+	inspect  func(replication.Dataset, string) replication.Destination
+	run      func(ctx context.Context, argv []string) (output string, err error)
+	rename   func(from, to string) error
+	sync     func(path string) error
 }
 
 func realSystem() system {
 	run := func(ctx context.Context, argv []string) (string, error) { return bounded.Program{Argv: argv}.Run(ctx) }
-	return system{replication.Dataset.Prepare, replication.Dataset.InspectDestination, run, safepath.Rename, syncPath}
+	return system{replication.Dataset.Prepare, replication.Dataset.Try, exec.LookPath, replication.Dataset.InspectDestination, run, safepath.Rename, syncPath}
 }
 
 func syncPath(path string) error {

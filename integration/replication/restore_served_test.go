@@ -1,0 +1,160 @@
+package replication
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+// servedConfig has the layout of the tutorial: the uploads follow their service, and remote backs up its copy.
+const servedConfig = `cluster: {keys_file: gossip.keys}
+sites: {city-a: {metro: city}, city-b: {metro: city}, remote: {metro: far, role: standby}}
+dns: {listen: ["{address}:PORT"], zones: [{name: wiki.example, file: wiki.zone}]}
+services:
+  wiki:
+    names: [www.wiki.example]
+    endpoints: [{site: city-a, address: 127.0.84.1}, {site: city-b, address: 127.0.84.2}]
+    needs: {datasets: [uploads]}
+encryption: {key_file: recovery.key}
+stores:
+  files-a: {node: city-a, dir: SRV/images}
+  files-b: {node: city-b, dir: SRV/images}
+  files-r: {node: remote, dir: SRV/images}
+  vault: {node: remote, dir: SRV/vault}
+datasets:
+  uploads: {from: files-a, to: [files-b, files-r], incremental: 1s}
+  uploads-backup:
+    from: {node: remote, path: SRV/images}
+    to: vault
+    restore: [{node: city-a, path: SRV/images}, {node: city-b, path: SRV/images}]
+plans:
+  repair: {from: [city-a, city-b], to: city-a, services: [wiki], datasets: [uploads-backup]}
+nodes:
+`
+
+// wikiHost is a node that sees only its own SRV. So do its commands.
+type wikiHost struct {
+	shopSite
+	srv string
+}
+
+func newWiki(t *testing.T) (a, b, remote wikiHost) {
+	dir, srv := testkit.ShortDir(t), t.TempDir()
+	config := strings.NewReplacer("PORT", fmt.Sprint(testkit.FreePort(t)), "SRV", srv).Replace(servedConfig)
+	host := func(name, address string) wikiHost {
+		own := t.TempDir()
+		h := wikiHost{shopSite{folderNode{node: &node{testkit.NewNode(t, nil, dir, name), t}, files: own + "/images"}, dir}, own}
+		h.Wrapper = []string{"unshare", "--mount", "sh", "-c", fmt.Sprintf(`mount --bind %s %s && exec "$@"`, own, srv), "sh"}
+		config += fmt.Sprintf("  %s: {site: %[1]s, address: %s, port: %d, store_port: %d, public_key: %q, roles: [dns, probe, replicate, plan]}\n",
+			name, address, testkit.FreePort(t), testkit.FreePort(t), h.NewKey())
+		h.check(os.Mkdir(h.files, 0o755))
+		return h
+	}
+	a, b, remote = host("city-a", "127.0.84.1"), host("city-b", "127.0.84.2"), host("remote", "127.0.84.3")
+	key, err := age.GenerateX25519Identity()
+	a.check(err)
+	a.check(os.Mkdir(remote.srv+"/vault", 0o700))
+	testkit.WriteFiles(t, dir, map[string]string{
+		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "recovery.key": key.String() + "\n",
+		"wiki.zone": "@ 300 IN SOA ns1 hostmaster 1 3600 600 604800 300\n@ 300 IN NS ns1\nns1 300 IN A 127.0.84.1\n",
+	})
+	a.upload("first", 30)
+	a.Launch()
+	b.Launch()
+	remote.Start()
+	return a, b, remote
+}
+
+// pharos runs a command on the host, and answers yes.
+func (h wikiHost) pharos(args ...string) string {
+	h.t.Helper()
+	outside := h.Command(args...)
+	cmd := exec.Command(h.Wrapper[0], append(h.Wrapper[1:len(h.Wrapper):len(h.Wrapper)], outside.Args...)...)
+	cmd.Dir, cmd.Env, cmd.Stdin = outside.Dir, outside.Env, strings.NewReader("yes\n")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		h.t.Fatalf("%s: pharos %s: %v\n%s", h.Name, strings.Join(args, " "), err, out)
+	}
+	return string(out)
+}
+
+// upload writes the same text to a number of files.
+func (h wikiHost) upload(text string, files int) {
+	for i := range files {
+		testkit.WriteFiles(h.t, h.files, map[string]string{fmt.Sprint("file-", i): text})
+	}
+}
+
+// hasUploads returns an error unless a folder has the result of upload.
+func hasUploads(folder, text string, files int) error {
+	paths, err := filepath.Glob(folder + "/file-*")
+	for _, path := range paths {
+		if found, _ := os.ReadFile(path); string(found) != text {
+			return fmt.Errorf("%s has %q, expected %q", path, found, text)
+		}
+	}
+	if len(paths) != files {
+		return fmt.Errorf("%s has %d files, expected %d", folder, len(paths), files)
+	}
+	return err
+}
+
+func TestFilesThatFollowAServiceAreRestored(t *testing.T) {
+	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
+	t.Parallel()
+	a, b, remote := newWiki(t)
+	all := []wikiHost{a, b, remote}
+	everywhere := func(text string, files int) {
+		t.Helper()
+		for _, h := range all {
+			testkit.Eventually(t, func() error { return hasUploads(h.files, text, files) })
+		}
+	}
+	everywhere("first", 30)
+	testkit.Eventually(t, func() error { _, err := remote.Run("backup", "run", "uploads-backup"); return err })
+	at := nextSecond()
+	for _, h := range all {
+		to := t.TempDir()
+		h.pharos("backup", "list", "uploads-backup")
+		h.pharos("restore", "uploads-backup", "--to", to)
+		h.check(hasUploads(to, "first", 30))
+	}
+
+	restore := func(from, serving wikiHost, args ...string) {
+		t.Helper()
+		serving.upload("damaged", 41)
+		serving.check(os.Remove(serving.files + "/file-7")) // the restore must bring it back for good
+		testkit.Eventually(t, func() error { _, err := serving.Run("replication", "run", "uploads", "--accept"); return err })
+		everywhere("damaged", 40)
+		args = append([]string{"restore", "--at", at}, args...)
+		from.awaitDryRun(args)
+		t.Log(from.pharos(append(args, "--reason", "test")...))
+		from.awaitEnd()
+		everywhere("first", 30)
+		if former, _ := filepath.Glob(serving.files + ".before-*"); len(former) != 1 {
+			t.Errorf("%s has the former data %q, expected one folder", serving.Name, former)
+		}
+		if trash, err := exec.Command("grep", "-rlx", "damaged", remote.files+"/.pharos").Output(); strings.Count(string(trash), "\n") < 40 {
+			t.Errorf("the trash of the copy has %s (%v), expected the former files", trash, err)
+		}
+		latest := t.TempDir()
+		from.pharos("restore", "uploads-backup", "--to", latest)
+		from.check(hasUploads(latest, "first", 30))
+	}
+	restore(remote, a, "uploads-backup")
+	if !tier.Long() {
+		return
+	}
+	a.pharos("drain", "site/city-a", "--reason", "test")
+	a.shows("the copy from city-b", func(all []status) bool { return all[0].Source == "files-b" && all[0].State == "in sync" })
+	restore(a, b, "--plan", "repair")
+}

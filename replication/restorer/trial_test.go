@@ -1,0 +1,49 @@
+package restorer
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+// asker returns a node with the role plan whose reports reach the rig at once, unless it is cut off.
+func (r *rig) asker(reaches bool) *Asker {
+	a := &Asker{Changed: func() {}}
+	a.Places = func() []Status {
+		if reaches {
+			r.SetTrials(a.Open())
+		}
+		all := r.Status()
+		all[0].Reported = time.Now()
+		return all
+	}
+	return a
+}
+
+func TestTrialChangesNothing(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.start()
+		try := func(a *Asker) error { return a.Try(context.Background(), "remote", task("", false).Choice) }
+		r.must(try(r.asker(true)))
+		r.failing.Store("try", true)
+		if err := try(r.asker(true)); err == nil || !strings.Contains(err.Error(), "exit status 1") {
+			t.Errorf("found %v, expected the error of the place", err)
+		}
+		if err := try(r.asker(false)); !errors.Is(err, ErrNoAnswer) {
+			t.Errorf("found %v, expected no answer", err)
+		}
+		r.expectEvents("try", "try")
+		r.expect("", "data=old")
+	})
+}
+
+func TestRecordsOfAStoreStayAtItsPath(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.write("data/.pharos", "lease")
+		r.start()
+		r.set(task("a", true))
+		r.expect(Installed, "data/.pharos=lease data=new data.before-a=old")
+	})
+}
