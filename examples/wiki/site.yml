@@ -5,9 +5,33 @@
   tasks:
     - name: Install the packages
       ansible.builtin.apt:
-        name: [mediawiki, apache2, libapache2-mod-php, mariadb-server, curl, sudo]
+        name: [mediawiki, apache2, libapache2-mod-php, mariadb-server, curl, sudo, polkitd]
         update_cache: true
         cache_valid_time: 86400
+
+    - name: Move the data of MariaDB to a folder that a restore can rename
+      ansible.builtin.shell: # noqa: command-instead-of-module
+        cmd: |
+          set -e
+          systemctl stop mariadb
+          install -d -o mysql -g mysql /srv/mysql
+          mv /var/lib/mysql /srv/mysql/data
+          ln -s /srv/mysql/data /var/lib/mysql
+          printf '[mysqld]\ndatadir = /srv/mysql/data\n' >/etc/mysql/mariadb.conf.d/60-datadir.cnf
+        creates: /etc/mysql/mariadb.conf.d/60-datadir.cnf
+
+    - name: Let restores stop and start MariaDB and Apache
+      ansible.builtin.copy:
+        content: |
+          polkit.addRule(function(action, subject) {
+              var units = {mysql: "mariadb.service", pharos: "apache2.service"};
+              if (action.id == "org.freedesktop.systemd1.manage-units" && units[subject.user] &&
+                  ["start", "stop"].indexOf(action.lookup("verb")) >= 0 && action.lookup("unit") == units[subject.user]) {
+                  return polkit.Result.YES;
+              }
+          });
+        dest: /etc/polkit-1/rules.d/50-pharos-restore.rules
+        mode: "0644"
 
     - name: Create the wiki, once
       when: inventory_hostname == 'city-a' and (wiki_secrets ~ '/LocalSettings.php') is not file
@@ -38,9 +62,9 @@
         group: www-data
         mode: "0640"
 
-    - name: Hide the records of Pharos in the folder of uploads
+    - name: Hide the records of Pharos in the folder of uploads, and the folders of restores
       ansible.builtin.copy:
-        content: RedirectMatch 404 /\.pharos
+        content: RedirectMatch 404 (/\.pharos|/images\.(before|restore)-)
         dest: /etc/apache2/conf-enabled/pharos.conf
         mode: "0644"
       register: wiki_apache

@@ -85,7 +85,7 @@ func (w *workstation) paste(host, block string) error {
 
 func (w *workstation) await(host, block string) {
 	w.t.Helper()
-	if err := (testkit.Poll{For: Patience / 3, Every: 5 * time.Second}).Until(func() error { return w.paste(host, block) }); err != nil {
+	if err := (testkit.Poll{For: Patience / 2, Every: 5 * time.Second}).Until(func() error { return w.paste(host, block) }); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -93,7 +93,7 @@ func (w *workstation) await(host, block string) {
 // TestTutorial runs the commands of docs/tutorial.md, and expects the output that the page shows.
 // The same hosts then get the later runs of the role, because their setup takes long.
 func TestTutorial(t *testing.T) {
-	tier.Soak(t, 70*time.Minute, tier.Needs(HostsPeer), tier.Alone)
+	tier.Soak(t, 100*time.Minute, tier.Needs(HostsPeer), tier.Alone)
 	w := newWorkstation(t)
 	w.on("city-a", "aa-enabled; systemctl start polkit")
 	page, err := os.ReadFile(testkit.Path(t, "docs/tutorial.md"))
@@ -122,10 +122,24 @@ func TestTutorial(t *testing.T) {
 		}
 		t.Logf("%s %s: %s", m[1], m[2], time.Since(began).Round(time.Second))
 	}
+	w.restoreFromEachHost()
 	w.repeat()
 	w.giveInvalidConfiguration()
 	w.upgrade()
 	w.replacePrimary("mariadb -N wiki -e")
+}
+
+// restoreFromEachHost lists and restores each dataset with backups: to a folder, and in place.
+func (w *workstation) restoreFromEachHost() {
+	for _, host := range slices.Sorted(maps.Keys(w.hosts)) {
+		for dataset, file := range map[string]string{"wikidb": "wiki/page.ibd", "uploads-backup": "README"} {
+			w.await(host, "$ pharos plan status\ndone\n$ pharos restore "+dataset+" --dry-run\nNo obstacles.")
+			w.on(host, fmt.Sprintf("pharos backup list %s; pharos restore %[1]s --to /srv/copy; test -s /srv/copy/%s; rm -r /srv/copy", dataset, file))
+			w.on(host, "echo yes | pharos restore "+dataset+" --reason test")
+			w.await(host, "$ curl -sS -m 60 'http://www.wiki.example/mediawiki/index.php?title=Lighthouse&action=raw'\nFirst light")
+		}
+	}
+	w.await("remote", "$ pharos plan status\ndone")
 }
 
 func TestRoleWithPostgreSQL(t *testing.T) {
@@ -133,7 +147,7 @@ func TestRoleWithPostgreSQL(t *testing.T) {
 	w := newWorkstation(t)
 	w.run(`cd examples/wiki
 		echo '[{name: Pharos, hosts: all, roles: [pharos]}]' >site.yml
-		sed -i -e 's/mariadb/postgresql/; /^  backup:/d; /^  wiki:/,/needs:/d; /^stores:/,$d' pharos/pharos.yaml`)
+		sed -i -e 's/mariadb/postgresql/; /port: 7947/d; /^  wiki:/,/needs:/d; /^stores:/,$d' pharos/pharos.yaml`)
 	w.on("city-a", "systemctl start postgresql; cd /; runuser -u postgres -- psql -c 'CREATE USER wiki' -c 'CREATE DATABASE wiki OWNER wiki'")
 	w.run(playbook)
 	w.repeat()

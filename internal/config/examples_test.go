@@ -18,7 +18,12 @@ func TestExamples(t *testing.T) {
 	if err != nil || len(paths) < 2 {
 		t.Fatalf("examples: %v, %v", paths, err)
 	}
-	for _, path := range paths {
+	const wiki = "../../examples/wiki/pharos/pharos.yaml"
+	for _, path := range append(paths, wiki) {
+		options := Options{Getenv: noEnv}
+		if path == wiki { // the role names the node
+			options.Node = "city-a"
+		}
 		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
 			dir := t.TempDir() // the password for BGP is not in the repository
 			if err := errors.Join(os.CopyFS(dir, os.DirFS(filepath.Dir(path))), os.WriteFile(filepath.Join(dir, "bgp.key"), []byte("secret"), 0o600)); err != nil {
@@ -26,7 +31,7 @@ func TestExamples(t *testing.T) {
 			}
 			path := filepath.Join(dir, "pharos.yaml")
 			writeKeysLikeTheRole(t, path)
-			first := load(t, path, Options{Getenv: noEnv})
+			first := load(t, path, options)
 			for _, node := range first.Nodes {
 				s := load(t, path, Options{Node: string(node.Name), Getenv: noEnv})
 				if s.Digest() != first.Digest() {

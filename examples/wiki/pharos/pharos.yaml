@@ -10,7 +10,10 @@ nodes:
   city-b: {site: city-b, address: 10.2.0.5, roles: [dns, probe, replicate, plan], public_key: "ansible:city-b"}
   remote: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan], public_key: "ansible:remote"}
   # A second node on the same host, so that backups and drills can't take memory from DNS.
-  backup: {site: remote, address: 10.9.0.5, port: 7947, roles: [replicate], public_key: "ansible:backup"}
+  backup: {site: remote, address: 10.9.0.5, port: 7947, store_port: 7949, roles: [replicate], public_key: "ansible:backup"}
+  # These run as the user mysql, so that they can restore the database.
+  data-a: {site: city-a, address: 10.1.0.5, port: 7947, roles: [replicate], public_key: "ansible:data-a"}
+  data-b: {site: city-b, address: 10.2.0.5, port: 7947, roles: [replicate], public_key: "ansible:data-b"}
 
 cluster: {keys_file: gossip.keys}
 dns: {listen: ["{address}:53"], zones: [{name: wiki.example., file: wiki.example.zone}]}
@@ -45,9 +48,24 @@ encryption: {key_file: recovery.key}
 
 datasets:
   uploads: {from: files-a, to: [files-b, files-r], incremental: 20s, rpo: 5m}   # from the site that serves the wiki
-  uploads-backup: {from: {node: backup, path: /var/lib/mediawiki/images}, to: vault, incremental: hourly}
-  wikidb: {from: {database: wikidb}, to: vault, incremental: daily, retention: {daily: 15, monthly: 12, log: 14d}}
+  uploads-backup:
+    from: {node: backup, path: /var/lib/mediawiki/images}
+    to: vault
+    incremental: hourly
+    restore:                   # the places at which a restore replaces the live data
+      - {node: city-a, path: /var/lib/mediawiki/images, stop: [/usr/bin/systemctl, stop, apache2], start: [/usr/bin/systemctl, start, apache2]}
+      - {node: city-b, path: /var/lib/mediawiki/images, stop: [/usr/bin/systemctl, stop, apache2], start: [/usr/bin/systemctl, start, apache2]}
+  wikidb:
+    from: {database: wikidb}
+    to: vault
+    incremental: daily
+    retention: {daily: 15, monthly: 12, log: 14d}
+    restore:
+      - {node: data-a, path: /srv/mysql/data, stop: [/usr/bin/systemctl, stop, mariadb], start: [/usr/bin/systemctl, start, mariadb]}
+      - {node: data-b, path: /srv/mysql/data, stop: [/usr/bin/systemctl, stop, mariadb], start: [/usr/bin/systemctl, start, mariadb]}
 
 plans:
   to-remote:
     {from: [city-a, city-b], to: remote, services: [wiki], rto: 15m, drill: {node: backup, dir: /srv/drills, start: [/etc/pharos/start-wiki]}}
+  repair:                      # returns the database and the uploads to an earlier time, at the site that serves the wiki
+    {from: [city-a, city-b], to: city-a, services: [wiki], datasets: [wikidb, uploads-backup]}
