@@ -178,7 +178,7 @@ datasets:
 	t.Log("after its exclusion, it can still be restored")
 	c.configure(config, "MORE", `, "!web-1", "!web-2"`)
 	a.expect(0, "reload")
-	members("own in sync")
+	members("vms blocked, own in sync") // the pattern has no machine left
 	dir := testkit.ShortDir(t)
 	hypervisor.Own(t, dir)
 	a.expect(0, "replication restore vms.web-1 --to "+dir+"/restored")
