@@ -13,7 +13,11 @@ import (
 // swapLinks replaces each part of the paths of two stores by a link, in turns. Each link leads to
 // a closed folder of root with the rest of that path.
 const swapLinks = `
-import os, random, sys, time
+import os, random, signal, sys, time
+def stuck(*_):
+	os.system("find www-a/site* www-b/site* -ls")
+	sys.exit("could not swap %s for a minute" % part)
+signal.signal(signal.SIGALRM, stuck)
 parts = [site + part for site in ("www-a", "www-b") for part in
 	("/site", "/site/content", "/site/content/uploads", "/site/content/uploads/2026", "/site/content/uploads/2026/photo", "/site/content/.pharos")]
 swaps = 0
@@ -29,12 +33,14 @@ while swaps < int(sys.argv[1]):
 	try:
 		os.symlink(os.path.abspath("closed" + part[5:]), part)
 		swaps += 1
+		signal.alarm(60)
 		time.sleep(random.choice((0, 0, 0.0002, 0.001, 0.004)))
 	except OSError: # the node has made it again
 		pass
 	while True:
 		try:
-			os.rename(part, "%s/old-%d" % (part[:5], random.getrandbits(60))) if os.path.isdir(part) and not os.path.islink(part) else os.unlink(part)
+			# Within its folder: only the owner can move a folder to another one, and .pharos belongs to the node.
+			os.rename(part, "%s.old-%d" % (part, random.getrandbits(60))) if os.path.isdir(part) and not os.path.islink(part) else os.unlink(part)
 		except OSError:
 			pass
 		try:
