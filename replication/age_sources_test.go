@@ -196,7 +196,7 @@ func (s agedDatabase) piece(n int) (dblog.Piece, []byte) {
 	from := uint64(n % s.perStream * pieceSize)
 	data := make([]byte, pieceSize)
 	_, _ = rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, n))).Read(data)
-	return dblog.Piece{Stream: fmt.Sprintf("%08d", 1+n/s.perStream), From: from, To: from + pieceSize}, data
+	return dblog.Piece{Stream: fmt.Sprintf("%08d-1", 1+n/s.perStream), From: from, To: from + pieceSize}, data
 }
 
 func (s agedDatabase) pieceAt(t time.Time) int { return int(t.Sub(s.born) / pieceInterval) }
@@ -208,16 +208,29 @@ func (s agedDatabase) stream(ctx context.Context, j *job, to objects.Place) {
 	o, _ := s.options(to) // the runs report a missing key
 	for n := 0; ; n++ {
 		written := s.born.Add(time.Duration(n+1) * pieceInterval)
-		piece, data := s.piece(n)
+		piece, _ := s.piece(n)
 		for pause := time.Until(written); ; pause = 30 * time.Second {
 			if !supervise.Sleep(ctx, pause) {
 				return
-			} else if logAt(o).Add(ctx, piece, data) == nil {
+			} else if s.addPiece(ctx, logAt(o), n) == nil {
 				break
 			}
 		}
 		logCopy{job: j}.setPrimary(dblog.Mark{Time: written, Position: logPosition(piece.Stream, piece.To)}, nil)
 	}
+}
+
+// addPiece stores a piece. If that begins a file of MariaDB, a link leads to it from the end of the former file.
+func (s agedDatabase) addPiece(ctx context.Context, log dblog.Log, n int) error {
+	piece, data := s.piece(n)
+	if n > 0 && piece.From == 0 {
+		last, _ := s.piece(n - 1)
+		link := dblog.Piece{Stream: last.Stream + "_next", From: last.To, To: last.To + uint64(len(piece.Stream))}
+		if err := log.Add(ctx, link, []byte(piece.Stream)); err != nil {
+			return err
+		}
+	}
+	return log.Add(ctx, piece, data)
 }
 
 func (s agedDatabase) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
@@ -244,7 +257,7 @@ func (s agedDatabase) checkRestore(ctx context.Context, stored storedPoints, p r
 		return errors.New("its log has expired early")
 	}
 	var stream, from int
-	if _, err := fmt.Sscanf(strings.Replace(p.Position, "/", " ", 1), "%d %X", &stream, &from); err != nil {
+	if _, err := fmt.Sscanf(strings.Replace(p.Position, "/", " ", 1), "%d-1 %X", &stream, &from); err != nil {
 		return err
 	}
 	var read dblog.Piece

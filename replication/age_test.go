@@ -31,6 +31,7 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/recovery"
@@ -113,15 +114,15 @@ func newAgedDeployment(t *testing.T, seed int) *agedDeployment {
 			Points:  &Points{Database: db, KeyFile: dir + "/key", Retention: agedRetention}, trust: Config{}.readOnly(),
 		}
 	}
-	database := func(name string, perStream int) (Dataset, agedSource) {
-		set := dataset(name, &Database{Name: name})
+	withLog := func(name string, engine database.Engine, perStream int) (Dataset, agedSource) {
+		set := dataset(name, &Database{Name: name, Engine: engine})
 		return set, agedDatabase{set.method().(databaseMethod), newChanging(seed, 200_000), time.Now(), perStream}
 	}
 	files, web := dataset("files", nil), dataset("web", nil)
 	d.start(files, agedFiles{pointMethod{Dataset: files}, newChanging(seed, 50*agedFileSize)})
 	d.start(web, &agedMachine{pointMethod: pointMethod{Dataset: web}, changing: newChanging(seed, 1_000_000)})
-	d.start(database("postgresql", math.MaxInt32))
-	d.start(database("mariadb", 80))
+	d.start(withLog("postgresql", database.PostgreSQL, math.MaxInt32))
+	d.start(withLog("mariadb", database.MariaDB, 80))
 	return d
 }
 
