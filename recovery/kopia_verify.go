@@ -331,6 +331,12 @@ func (r *Repository) Record(ctx context.Context, found Findings) error {
 	if err != nil {
 		return err
 	}
+	// kopia orders the changes of a recovery point by the system's clock. If the point expired at the time of its mark, or
+	// before it, it could return without its data.
+	defer time.Sleep(time.Millisecond)
+	if _, trusted := r.options.Clock.Now(); !trusted && len(points) > 0 {
+		points = []Point{points[Latest(points)]}
+	}
 	return r.write(ctx, func(ctx context.Context, w repo.DirectRepositoryWriter) error {
 		for _, id := range found.lost {
 			if err := w.ContentManager().DeleteContent(ctx, id); err != nil && !errors.Is(err, content.ErrContentNotFound) {

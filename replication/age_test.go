@@ -230,6 +230,9 @@ func (d *agedDeployment) live(midnight time.Time) {
 		if s.Condition != InSync || s.CompleteTo.Before(midnight) || s.LockBehind(time.Now()) || s.Locks.Error != "" || time.Since(s.Full) > 15*oneDay && !s.Full.IsZero() {
 			d.t.Errorf("%s in the evening of %v: found %+v", s.Dataset, midnight, s.State)
 		}
+		if s.Damage != nil { // a store that fails has no damage
+			d.t.Errorf("%s in the evening of %v: found %q", s.Dataset, midnight, s.Damage.Lines())
+		}
 	}
 	stored := d.bucket.Expire()
 	for key, until := range stored.Locks {
