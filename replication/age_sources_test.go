@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
@@ -241,6 +242,9 @@ func (s agedDatabase) backup(ctx context.Context, r *pointRun) (recovery.Point, 
 	defer advanceClock()
 	s.change()
 	piece, _ := s.piece(s.pieceAt(time.Now()))
+	if s.db.Engine == database.MariaDB { // a file is only read from its beginning
+		piece.From = 0
+	}
 	return s.storeBase(ctx, r, &dblog.BaseBackup{Reader: bytes.NewReader(s.data), Position: logPosition(piece.Stream, piece.From), End: piece.To})
 }
 
