@@ -47,7 +47,8 @@ func adapted(h *Hypervisor, s *Stored, at Place, home Home) (p Prepared, err err
 	if err != nil {
 		return p, err
 	}
-	if p.Definition, _, err = portable(s.Definition, at, s.has); err != nil {
+	p.Definition, _, err = portable(s.Definition, at, s.has)
+	if err != nil {
 		return p, err
 	}
 	if namesFile(s.Variables) {

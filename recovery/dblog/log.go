@@ -153,7 +153,8 @@ func (l Log) unpack(p Piece, sealed []byte) (c content, _ error) {
 		return c, fmt.Errorf("found a piece of %d bytes, expected at most %d", p.size(), readLimit)
 	}
 	compressed := bufio.NewReader(plain)
-	if c.spans, err = decodeSpans(compressed); err != nil {
+	c.spans, err = decodeSpans(compressed)
+	if err != nil {
 		return c, err
 	}
 	d, err := zstd.NewReader(compressed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(readLimit))

@@ -39,7 +39,8 @@ func (l Log) FindGap(ctx context.Context, engine database.Engine, from Base, to 
 	last := stored[len(stored)-1]
 	gap := &Mark{Position: position(last.Stream, last.To)}
 	for _, part := range slices.Backward(stored) {
-		if gap.Time, err = server.lastTime(ctx, part); err != nil || !gap.Time.IsZero() {
+		gap.Time, err = server.lastTime(ctx, part)
+		if err != nil || !gap.Time.IsZero() {
 			break
 		}
 	}
