@@ -167,6 +167,23 @@ func TestLostLatestPointIsBehind(t *testing.T) {
 	}
 }
 
+// While the latest recovery point is lost, no run verifies the others.
+func TestLostPointIsNamedBeforeAVerification(t *testing.T) {
+	stored := filesIn("a", 3)
+	stored.state.PointState = PointState{Lost: true, Stored: 3, Catalog: []time.Time{hourOfChoice(9), hourOfChoice(6), hourOfChoice(3)}}
+	for at, want := range map[float64]string{
+		9.5: "the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 03:00:00",
+		7:   "the recovery point 2020-12-17 06:00:00 is lost: restore to 2020-12-17 03:00:00",
+	} {
+		if _, err := stored.choose(hourOfChoice(at)); err == nil || err.Error() != want {
+			t.Errorf("found %v, expected %q", err, want)
+		}
+	}
+	if _, err := stored.choose(hourOfChoice(4)); err != nil {
+		t.Errorf("a time before the loss: %v", err)
+	}
+}
+
 func TestObstaclesOfDestination(t *testing.T) {
 	server := func(present string, versions ...string) *dblog.Installation {
 		return &dblog.Installation{Title: "PostgreSQL", Versions: versions, Present: present}

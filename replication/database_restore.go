@@ -31,7 +31,7 @@ func (m databaseMethod) restorable(ctx context.Context, from string, skipDamaged
 	defer stored.Close()
 	state, lines, err := m.traceLog(ctx, stored, time.Time{}, time.Time{})
 	all := withoutOutages(ranges(stored.list, state), lines.Outages())
-	return Restorable{Points: stored.list, Ranges: all, Lost: state.Damage.lost(stored.list)}, err
+	return Restorable{Points: stored.list, Ranges: all, Lost: state.lostPoints(stored.list)}, err
 }
 
 // RestoredDatabase is the result of a restore of a database.

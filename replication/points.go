@@ -308,7 +308,7 @@ func (m pointMethod) restorable(ctx context.Context, from string, skipDamaged fu
 		skipDamaged(fmt.Errorf("can't read the result of the last verification: %w", err))
 		err = nil
 	}
-	return Restorable{Points: stored.list, Lost: state.Damage.lost(stored.list)}, err
+	return Restorable{Points: stored.list, Lost: state.lostPoints(stored.list)}, err
 }
 
 // RestoredFiles is the result of a restore of a recovery point.

@@ -97,9 +97,16 @@ func (d *Damage) mark(points []recovery.Point) {
 	}
 }
 
-// lost returns the shown times of the lost recovery points that are not among points.
-func (d *Damage) lost(points []recovery.Point) (times []time.Time) {
-	for _, p := range cmp.Or(d, &Damage{}).Points {
+// lostPoints returns the shown times of the lost recovery points that are not among points.
+func (s PointState) lostPoints(points []recovery.Point) (times []time.Time) {
+	// While the latest point is lost, runs are blocked before they verify. So only the catalog names it.
+	for _, t := range s.Catalog {
+		latest := !slices.ContainsFunc(points, func(listed recovery.Point) bool { return !listed.Time.Before(t) })
+		if s.Lost && latest && s.Damage.of(t) != lostCause {
+			times = append(times, recovery.Point{Time: t}.ShownTime())
+		}
+	}
+	for _, p := range cmp.Or(s.Damage, &Damage{}).Points {
 		if p.Cause == lostCause && !slices.ContainsFunc(points, func(listed recovery.Point) bool { return listed.Time.Equal(p.Time) }) {
 			times = append(times, p.Shown)
 		}
@@ -110,7 +117,7 @@ func (d *Damage) lost(points []recovery.Point) (times []time.Time) {
 // lostAfter names a lost recovery point that a time would have selected instead of a listed one; "" if there is none.
 // The zero time selects the latest.
 func (s PointState) lostAfter(points []recovery.Point, selected recovery.Point, at time.Time) string {
-	for _, lost := range s.Damage.lost(points) {
+	for _, lost := range s.lostPoints(points) {
 		if lost.After(selected.ShownTime()) && (at.IsZero() || !lost.After(at)) {
 			return "the recovery point " + recovery.FormatTime(lost) + " is lost"
 		}
