@@ -336,6 +336,33 @@ func TestMariaDBDumpAfterCrash(t *testing.T) {
 	}
 }
 
+// The short check of a table with rows of a fixed length reads only its index, and then clears the mark of the crash.
+func TestMariaDBDumpAfterCrashChecksRows(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, b := createMariaDB(t), newBackup(t)
+	m.sql("CREATE TABLE stock.codes (c CHAR(10) PRIMARY KEY) ENGINE MyISAM; INSERT INTO stock.codes VALUES ('lighthouse')")
+	m.kill()
+	rows, err := os.ReadFile(m.dir + "/data/stock/codes.MYD")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(m.dir+"/data/stock/codes.MYD", bytes.Replace(rows, []byte("light"), []byte("night"), 1), 0); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	b.stream(m, true)
+	for range 2 {
+		base, err := b.server.StartBaseBackup(t.Context())
+		if err == nil {
+			_ = base.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), "run REPAIR TABLE `stock`.`codes`") {
+			t.Fatalf("found %v, expected the command that repairs the table", err)
+		}
+	}
+}
+
 // The server also repairs a CSV table by itself, and no check prevents that. The dump must not keep its lock meanwhile.
 func TestMariaDBDumpGivesUpItsLock(t *testing.T) {
 	tier.System(t)
@@ -369,6 +396,19 @@ func TestMariaDBDumpOfFrozenNodeLosesItsLock(t *testing.T) {
 	n.Signal(syscall.SIGSTOP)
 	defer n.Signal(syscall.SIGCONT)
 	m.sql("SET lock_wait_timeout = 120; CREATE TABLE stock.later (n INT)")
+}
+
+// The server keeps a MyISAM table locked for as long as it waits to send its rows.
+func TestMariaDBDumpOfFrozenNodeReleasesItsTable(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m := createMariaDB(t)
+	m.sql("CREATE TABLE stock.counts (n INT) ENGINE MyISAM; INSERT INTO stock.counts SELECT seq FROM stock.seq_1_to_9000000")
+	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
+	testkit.Until(t, "a dump that reads the table", func() bool { return strings.Contains(m.sql("SHOW PROCESSLIST"), "FROM `stock`.`counts`") })
+	n.Signal(syscall.SIGSTOP)
+	defer n.Signal(syscall.SIGCONT)
+	m.sql("SET lock_wait_timeout = 60; UPDATE stock.counts SET n = 0 LIMIT 1")
 }
 
 // TestMariaDBScratchTable expects that a table that no base backup can have exactly is named everywhere, until it is

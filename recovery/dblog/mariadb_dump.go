@@ -144,17 +144,32 @@ func (d *dump) checkUnclosed(ctx context.Context) error {
 		names = append(names, quoteName(row[0])+"."+quoteName(row[1]))
 	}
 	for _, name := range names {
-		// FAST skips a table that was closed properly. With MEDIUM, the server would still scan all partitions.
-		for row, err := range query(ctx, d.snapshot, "CHECK TABLE "+name+" FAST") {
-			if err != nil {
-				return fmt.Errorf("check %s: %w", name, err)
-			}
-			if kind, text := row[2], row[3]; kind == "error" { // a table that was just dropped has "Error"
-				return fmt.Errorf("check %s: %s: %s", name, text, repairAdvice(name))
-			}
+		// FAST skips a table that was closed properly. Together with MEDIUM, it would still scan all partitions.
+		unclosed, err := d.checkTable(ctx, name, "FAST")
+		if unclosed && err == nil { // FAST has not read rows of a fixed length
+			_, err = d.checkTable(ctx, name, "MEDIUM")
+		}
+		if err != nil {
+			return fmt.Errorf("check %s: %w", name, err)
 		}
 	}
 	return nil
+}
+
+// checkTable runs CHECK TABLE with an option. It returns an error for damage. A table that was left open gives a warning.
+func (d *dump) checkTable(ctx context.Context, name, option string) (warned bool, err error) {
+	for row, err := range query(ctx, d.snapshot, "CHECK TABLE "+name+" "+option) {
+		if err != nil {
+			return false, err
+		}
+		switch kind, text := row[2], row[3]; kind {
+		case "error": // a table that was just dropped has "Error"
+			return false, fmt.Errorf("%s: %s", text, repairAdvice(name))
+		case "warning":
+			warned = true
+		}
+	}
+	return warned, nil
 }
 
 // lockPatience is the time for which a dump keeps its lock while it waits for a table, or while this node is silent.
@@ -178,6 +193,10 @@ func (m *mariaDB) withBackupLock(ctx context.Context, working session, work func
 	if err := execute(ctx, working, "SET lock_wait_timeout = "+seconds); err != nil {
 		return err
 	}
+	// A MyISAM table stays locked while the server waits to send its rows.
+	if err := execute(ctx, working, "SET net_write_timeout = "+seconds); err != nil {
+		return err
+	}
 	// With wait_timeout, the server releases the lock of a node that is frozen or cut off.
 	err = execute(ctx, locked, dumpSession, "SET lock_wait_timeout = 60, wait_timeout = "+seconds, "BACKUP STAGE START", "BACKUP STAGE BLOCK_DDL")
 	if err != nil {
@@ -190,7 +209,7 @@ func (m *mariaDB) withBackupLock(ctx context.Context, working session, work func
 	if err := execute(ctx, locked, "BACKUP STAGE END"); err != nil {
 		return err
 	}
-	return execute(ctx, working, "SET lock_wait_timeout = DEFAULT")
+	return execute(ctx, working, "SET lock_wait_timeout = DEFAULT", dumpSession)
 }
 
 // whilePinging calls work, and keeps an idle session open meanwhile.
