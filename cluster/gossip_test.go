@@ -231,6 +231,7 @@ func (n *real) stop() {
 // do has the loop's goroutine do something.
 func (n *real) do(f func() Out) { n.orders <- f }
 
+// write adds an entry, and returns when the node has sent it and counts it as held.
 func (n *real) write(key string) {
 	n.do(func() Out {
 		e := policy.Entry{Kind: policy.KindDrain, Key: key, Author: "ann", Stamp: policy.Stamp{Wall: time.Now().UnixMilli(), Node: n.id}}
@@ -240,6 +241,8 @@ func (n *real) write(key string) {
 		}
 		return out
 	})
+	// The loop takes the next order only when it is done with this one.
+	n.do(func() Out { return n.r.Tick(time.Now()) })
 }
 
 // eventually waits until a condition holds. After a failure, it prints the state of the nodes.
