@@ -154,6 +154,31 @@ func TestShrunkBaseBackupIsSuspect(t *testing.T) {
 	}
 }
 
+// A switchover changes the method if it moves the primary to the host of the store, or away from it.
+func TestBaseBackupIsComparedWithOneOfItsMethod(t *testing.T) {
+	r := newBench(t).open()
+	for i, tc := range []struct {
+		method            string
+		size              int
+		replaced, suspect bool
+	}{
+		{method: "mariadb-backup", size: 90000},
+		{method: "a dump, because the server is on another host", size: 1000, replaced: true, suspect: true},
+		{method: "a dump, because the server is on another host", size: 1000},
+		{method: "mariadb-backup", size: 90000},
+		{method: "a dump, because mariadb-backup is missing", size: 500, suspect: true},
+		{method: "a dump, because the server is on another host", size: 1000},
+		{method: "mariadb-backup", size: 50000, suspect: true},
+	} {
+		from := Output("base.tar", io.NopCloser(bytes.NewReader(random(uint64(i), tc.size))), "", nil)
+		from.Method, from.MaxChange = tc.method, new(0.2)
+		from.Replaces = func(Point) bool { return tc.replaced }
+		if p, err := r.Backup(t.Context(), from, false, &counts{}); err != nil || (p.Suspect != nil) != tc.suspect {
+			t.Errorf("%d: %+v: found the change %v, %v", i, tc, p.Suspect, err)
+		}
+	}
+}
+
 func TestRetentionOfSuspectAndMisdatedPoints(t *testing.T) {
 	const good, suspect = false, true
 	type made struct {

@@ -252,7 +252,7 @@ type note struct {
 	// EndPosition is that up to which a restore needs the log. Release 0.1.0 did not store it.
 	EndPosition string `json:"end_position,omitempty"`
 	LogNote
-	// Method says how a base backup was made, if its engine has several ways.
+	// Method says how a base backup was made, if its engine has several ways. A reason may follow a comma.
 	Method string `json:"method,omitempty"`
 	// Version is the major version of the server of a base backup.
 	Version string `json:"version,omitempty"`
@@ -284,6 +284,12 @@ type LogNote struct {
 }
 
 func (p Point) name() string { return "recovery point " + FormatTime(p.ShownTime()) }
+
+// MethodName returns Method without its reason, such as "a dump".
+func (p Point) MethodName() string {
+	name, _, _ := strings.Cut(p.Method, ",")
+	return name
+}
 
 // DamageText returns Damage with the name of the recovery point, or "".
 func (p Point) DamageText() string {

@@ -56,7 +56,7 @@ func onlyGood(points []Point) []Point {
 }
 
 // follow numbers a new recovery point, and marks it as suspect if it has changed too much. It is compared with the latest
-// good point, so damage stays suspect in later runs, and a repaired source does not.
+// good point of its method, so damage stays suspect in later runs, and a repaired source does not.
 func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from Source) error {
 	if p.Serial = 1; len(earlier) > 0 {
 		p.Serial += earlier[Latest(earlier)].Serial
@@ -65,8 +65,15 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	if from.MaxChange == nil || len(earlier) == 0 {
 		return nil
 	}
+	replaced := from.Replaces != nil && from.Replaces(earlier[Latest(earlier)])
+	if !replaced { // a dump can be a thousand times smaller than the files of its database
+		earlier = slices.DeleteFunc(earlier, func(e Point) bool { return e.MethodName() != p.MethodName() })
+	}
+	if len(earlier) == 0 {
+		return nil
+	}
 	good := earlier[Latest(earlier)]
-	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size}, source: from.path}
+	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size, Replaced: replaced}, source: from.path}
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
 		c.Good = good.End.Add(time.Second - 1) // see DateByEnd
@@ -77,8 +84,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 		return (some >= few || c.emptied) && float64(some) > *from.MaxChange*float64(all)
 	}
 	tooMuch := *from.MaxChange < 1 && (exceeds(c.Files, c.OfFiles, fewFiles) || exceeds(c.Bytes, c.OfBytes, fewBytes))
-	c.Replaced = from.Replaces != nil && from.Replaces(good)
-	if tooMuch || c.Replaced {
+	if tooMuch || replaced {
 		p.Suspect = new(c.Change)
 	}
 	return nil

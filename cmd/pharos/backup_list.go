@@ -153,7 +153,7 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		}
 		files := words.Thousands(one.Files)
 		if methods {
-			files, _, _ = strings.Cut(strings.TrimPrefix(one.Method, "a "), ",")
+			files = strings.TrimPrefix(one.MethodName(), "a ")
 		}
 		sent := words.Bytes(float64(one.Sent))
 		if found.Changes != nil {
