@@ -244,13 +244,13 @@ func (s pointCopy) markDamaged(damaged []Choice) {
 
 // newestChoice returns the newest state until a time that any copy has.
 func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
-	var refusals []string
+	refusals := make([]string, len(copies))
 	var restored time.Time
-	for _, stored := range copies {
+	for i, stored := range copies {
 		restored = latest(restored, stored.state.Restored)
 		c, err := stored.choose(at)
 		if err != nil {
-			refusals = append(refusals, "in "+stored.store+", "+err.Error())
+			refusals[i] = "in " + stored.store + ", " + err.Error()
 		} else if c.beats(best) {
 			best = c
 		}
@@ -261,7 +261,11 @@ func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 	if at.IsZero() && restored.After(best.Until) {
 		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
 	}
-	for _, stored := range copies {
+	better := func(p recovery.Point) bool { return p.Damage == "" && p.Time.After(best.Until) && !p.Time.After(at) }
+	for i, stored := range copies {
+		if slices.ContainsFunc(stored.points, better) { // the refusal offers it in place of a lost or damaged one
+			best.Warning = joinReasons(best.Warning, refusals[i])
+		}
 		if stored.unlisted {
 			best.Warning = joinReasons(best.Warning, "the list of recovery points in "+stored.store+" is damaged, so a newer one may be missed")
 		}

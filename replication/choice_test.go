@@ -169,10 +169,10 @@ func TestLostLatestPointIsBehind(t *testing.T) {
 
 // While the latest recovery point is lost, no run verifies the others.
 func TestLostPointIsNamedBeforeAVerification(t *testing.T) {
-	stored := filesIn("a", 3)
-	stored.state.PointState = PointState{Lost: true, Stored: 3, Catalog: []time.Time{hourOfChoice(9), hourOfChoice(6), hourOfChoice(3)}}
+	stored := filesIn("a", 8, 3)
+	stored.state.PointState = PointState{Lost: true, Stored: 4, Catalog: words.Each([]float64{9, 8, 6, 3}, hourOfChoice)}
 	for at, want := range map[float64]string{
-		9.5: "the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 03:00:00",
+		9.5: "the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 08:00:00",
 		7:   "the recovery point 2020-12-17 06:00:00 is lost: restore to 2020-12-17 03:00:00",
 	} {
 		if _, err := stored.choose(hourOfChoice(at)); err == nil || err.Error() != want {
@@ -181,6 +181,29 @@ func TestLostPointIsNamedBeforeAVerification(t *testing.T) {
 	}
 	if _, err := stored.choose(hourOfChoice(4)); err != nil {
 		t.Errorf("a time before the loss: %v", err)
+	}
+}
+
+func TestOlderStateOfAnotherStoreNamesTheLoss(t *testing.T) {
+	lost, damaged := filesIn("a", 6), filesIn("a", 9, 6)
+	lost.state.PointState = PointState{Lost: true, Stored: 2, Catalog: words.Each([]float64{9, 6}, hourOfChoice)}
+	damaged.points[0].Damage = "a pack is missing"
+	for _, c := range []struct {
+		first pointCopy
+		other float64
+		want  string
+	}{
+		{lost, 1, "b 01:00 01:00: in a, the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 06:00:00"},
+		{damaged, 1, "b 01:00 01:00: in a, the recovery point 2020-12-17 09:00:00 is damaged (a pack is missing): " +
+			"restore to 2020-12-17 06:00:00, or its other files with --to"},
+		{lost, 9, "b 09:00 09:00"},
+		{damaged, 9, "b 09:00 09:00"},
+		{filesIn("a", 12), 1, "b 01:00 01:00"},
+	} {
+		found, err := newestChoice([]pointCopy{c.first, filesIn("b", c.other)}, hourOfChoice(9.5))
+		if err != nil || describeChoice(found) != c.want {
+			t.Errorf("found %q and %v, expected %q", describeChoice(found), err, c.want)
+		}
 	}
 }
 

@@ -99,15 +99,17 @@ func (d *Damage) mark(points []recovery.Point) {
 
 // lostPoints returns the shown times of the lost recovery points that are not among points.
 func (s PointState) lostPoints(points []recovery.Point) (times []time.Time) {
-	// While the latest point is lost, runs are blocked before they verify. So only the catalog names it.
+	listed := func(t time.Time) bool {
+		return slices.ContainsFunc(points, func(p recovery.Point) bool { return p.Time.Equal(t) })
+	}
+	// While the latest point is lost, runs are blocked before they verify or expire any. So only the catalog names the losses.
 	for _, t := range s.Catalog {
-		latest := !slices.ContainsFunc(points, func(listed recovery.Point) bool { return !listed.Time.Before(t) })
-		if s.Lost && latest && s.Damage.of(t) != lostCause {
+		if s.Lost && !listed(t) && s.Damage.of(t) != lostCause {
 			times = append(times, recovery.Point{Time: t}.ShownTime())
 		}
 	}
 	for _, p := range cmp.Or(s.Damage, &Damage{}).Points {
-		if p.Cause == lostCause && !slices.ContainsFunc(points, func(listed recovery.Point) bool { return listed.Time.Equal(p.Time) }) {
+		if p.Cause == lostCause && !listed(p.Time) {
 			times = append(times, p.Shown)
 		}
 	}

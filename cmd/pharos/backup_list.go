@@ -83,7 +83,9 @@ func (p *page) backups(all []replication.Status) {
 	t := newTable("", "DATASET", "STORE", "STATE", "LATEST (UTC)", "LAST DRILL")
 	for _, s := range all {
 		latest := cs(yellow, "none yet")
-		if !s.CompleteTo.IsZero() {
+		if s.Lost {
+			latest = cs(red, "lost")
+		} else if !s.CompleteTo.IsZero() {
 			latest = c(s.CompleteTo.UTC().Format(time.DateTime) + ", " + ago(time.Now(), s.CompleteTo))
 		}
 		t.add(c(s.Dataset), c(s.Target), cs(cmp.Or(conditionStyles[s.Condition], yellow), string(s.Condition)), latest, lastDrill(s))
