@@ -165,9 +165,11 @@ func TestBaseBackupIsComparedWithOneOfItsMethod(t *testing.T) {
 		{method: "mariadb-backup", size: 90000},
 		{method: "a dump, because the server is on another host", size: 1000, replaced: true, suspect: true},
 		{method: "a dump, because the server is on another host", size: 1000},
-		{method: "mariadb-backup", size: 90000},
 		{method: "a dump, because mariadb-backup is missing", size: 500, suspect: true},
+		{method: "mariadb-backup", size: 90000, suspect: true},
+		{method: "mariadb-backup", size: 90000, suspect: true},
 		{method: "a dump, because the server is on another host", size: 1000},
+		{method: "mariadb-backup", size: 90000},
 		{method: "mariadb-backup", size: 50000, suspect: true},
 	} {
 		from := Output("base.tar", io.NopCloser(bytes.NewReader(random(uint64(i), tc.size))), "", nil)
@@ -176,6 +178,13 @@ func TestBaseBackupIsComparedWithOneOfItsMethod(t *testing.T) {
 		if p, err := r.Backup(t.Context(), from, false, &counts{}); err != nil || (p.Suspect != nil) != tc.suspect {
 			t.Errorf("%d: %+v: found the change %v, %v", i, tc, p.Suspect, err)
 		}
+	}
+	points, err := r.Points(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if changes, err := r.Changes(t.Context(), points); err != nil || changes[0] == nil || changes[1] != nil {
+		t.Errorf("found %v and %v, expected a change only between backups of one method", changes, err)
 	}
 }
 

@@ -51,28 +51,34 @@ func Latest(points []Point) int {
 // good reports whether a recovery point is neither suspect nor damaged.
 func (p Point) good() bool { return p.Suspect == nil && p.Damage == "" }
 
+// comparableTo reports whether two recovery points have one method. A dump can be a thousand times smaller than the files
+// of its database.
+func (p Point) comparableTo(o Point) bool { return p.MethodName() == o.MethodName() }
+
 func onlyGood(points []Point) []Point {
 	return slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return !p.good() })
 }
 
 // follow numbers a new recovery point, and marks it as suspect if it has changed too much. It is compared with the latest
-// good point of its method, so damage stays suspect in later runs, and a repaired source does not.
+// good point, so damage stays suspect in later runs, and a repaired source does not.
 func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from Source) error {
-	if p.Serial = 1; len(earlier) > 0 {
-		p.Serial += earlier[Latest(earlier)].Serial
+	var last Point
+	if len(earlier) > 0 {
+		last = earlier[Latest(earlier)]
 	}
+	p.Serial = last.Serial + 1
 	earlier = onlyGood(earlier)
 	if from.MaxChange == nil || len(earlier) == 0 {
 		return nil
 	}
-	replaced := from.Replaces != nil && from.Replaces(earlier[Latest(earlier)])
-	if !replaced { // a dump can be a thousand times smaller than the files of its database
-		earlier = slices.DeleteFunc(earlier, func(e Point) bool { return e.MethodName() != p.MethodName() })
-	}
-	if len(earlier) == 0 {
+	good := earlier[Latest(earlier)]
+	replaced := from.Replaces != nil && from.Replaces(good)
+	if !replaced && !p.comparableTo(good) {
+		if last.Suspect != nil && !last.Suspect.Replaced { // nothing shows that the source is repaired
+			p.Suspect = last.Suspect
+		}
 		return nil
 	}
-	good := earlier[Latest(earlier)]
 	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size, Replaced: replaced}, source: from.path}
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
@@ -91,14 +97,17 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 }
 
 // Changes returns the change of each recovery point since the next in the list, which begins with the latest. That of the
-// last recovery point is nil.
+// last recovery point is nil, and so is that of a base backup with another method than the next.
 func (r *Repository) Changes(ctx context.Context, points []Point) ([]*Change, error) {
 	all := make([]*Change, len(points))
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(4) // each waits for the store
 	for i := range max(0, len(points)-1) {
+		before := points[i+1]
+		if !before.comparableTo(points[i]) {
+			continue
+		}
 		pool.Go(func() error {
-			before := points[i+1]
 			c := comparison{Repository: r, Change: Change{Good: before.ShownTime(), OfBytes: before.Size}}
 			if err := c.trees(ctx, before, points[i]); err != nil {
 				return fmt.Errorf("compare with the %s: %w", before.name(), err)
