@@ -155,7 +155,7 @@ func TestShrunkBaseBackupIsSuspect(t *testing.T) {
 }
 
 // A switchover changes the method if it moves the primary to the host of the store, or away from it.
-func TestBaseBackupIsComparedWithOneOfItsMethod(t *testing.T) {
+func TestBaseBackupIsNotComparedAcrossAChangeOfMethod(t *testing.T) {
 	r := newBench(t).open()
 	for i, tc := range []struct {
 		method            string
@@ -169,8 +169,8 @@ func TestBaseBackupIsComparedWithOneOfItsMethod(t *testing.T) {
 		{method: "mariadb-backup", size: 90000, suspect: true},
 		{method: "mariadb-backup", size: 90000, suspect: true},
 		{method: "a dump, because the server is on another host", size: 1000},
-		{method: "mariadb-backup", size: 90000},
-		{method: "mariadb-backup", size: 50000, suspect: true},
+		{method: "mariadb-backup", size: 40000}, // the last good backup of this method can be months old
+		{method: "mariadb-backup", size: 20000, suspect: true},
 	} {
 		from := Output("base.tar", io.NopCloser(bytes.NewReader(random(uint64(i), tc.size))), "", nil)
 		from.Method, from.MaxChange = tc.method, new(0.2)
