@@ -158,32 +158,41 @@ func TestShrunkBaseBackupIsSuspect(t *testing.T) {
 func TestBaseBackupIsNotComparedAcrossAChangeOfMethod(t *testing.T) {
 	r := newBench(t).open()
 	for i, tc := range []struct {
-		method            string
-		size              int
-		replaced, suspect bool
+		method                       string
+		size                         int
+		limit                        float64 // 0 for 20 %
+		replaced, suspect, inherited bool
 	}{
 		{method: "mariadb-backup", size: 90000},
 		{method: "a dump, because the server is on another host", size: 1000, replaced: true, suspect: true},
-		{method: "a dump, because the server is on another host", size: 1000},
+		{method: "a dump, because the server is on another host", size: 1000}, // the former server has returned
 		{method: "a dump, because mariadb-backup is missing", size: 500, suspect: true},
-		{method: "mariadb-backup", size: 90000, suspect: true},
-		{method: "mariadb-backup", size: 90000, suspect: true},
+		{method: "mariadb-backup", size: 90000, suspect: true, inherited: true},
+		{method: "mariadb-backup", size: 90000, replaced: true, suspect: true},
+		{method: "mariadb-backup", size: 90000, suspect: true, inherited: true},
 		{method: "a dump, because the server is on another host", size: 1000},
 		{method: "mariadb-backup", size: 40000}, // the last good backup of this method can be months old
 		{method: "mariadb-backup", size: 20000, suspect: true},
+		{method: "a dump, because the server is on another host", size: 1000, limit: 0.4, suspect: true, inherited: true},
+		{method: "a dump, because the server is on another host", size: 1000, limit: 0.6},
+		{method: "a dump, because the server is on another host", size: 1000},
 	} {
 		from := Output("base.tar", io.NopCloser(bytes.NewReader(random(uint64(i), tc.size))), "", nil)
-		from.Method, from.MaxChange = tc.method, new(0.2)
-		from.Replaces = func(Point) bool { return tc.replaced }
-		if p, err := r.Backup(t.Context(), from, false, &counts{}); err != nil || (p.Suspect != nil) != tc.suspect {
-			t.Errorf("%d: %+v: found the change %v, %v", i, tc, p.Suspect, err)
+		from.Method, from.MaxChange = tc.method, new(tc.limit)
+		if tc.limit == 0 {
+			from.MaxChange = new(0.2)
+		}
+		from.Replaces = func(History) bool { return tc.replaced }
+		p, err := r.Backup(t.Context(), from, false, &counts{})
+		if c := p.Suspect; err != nil || (c != nil) != tc.suspect || c != nil && c.Inherited != tc.inherited {
+			t.Errorf("%d: %+v: found the change %+v, %v", i, tc, c, err)
 		}
 	}
 	points, err := r.Points(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if changes, err := r.Changes(t.Context(), points); err != nil || changes[0] == nil || changes[1] != nil {
+	if changes, err := r.Changes(t.Context(), points); err != nil || changes[1] == nil || changes[2] != nil {
 		t.Errorf("found %v and %v, expected a change only between backups of one method", changes, err)
 	}
 }

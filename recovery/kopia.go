@@ -258,6 +258,8 @@ type note struct {
 	Version string `json:"version,omitempty"`
 	// Server identifies the server of a base backup, if Position does not.
 	Server string `json:"server,omitempty"`
+	// Transactions is the number of transactions in the history of that server.
+	Transactions uint64 `json:"transactions,omitempty"`
 	// Owners are the first owners of the files, as user:group in numbers.
 	Owners []string `json:"owners,omitempty"`
 	// Holes is the part of the size of large files that used no space at the source.
@@ -416,7 +418,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
-		p.ServerNeeds = from.ServerNeeds
+		p.ServerNeeds, p.Transactions = from.ServerNeeds, from.Transactions
 		p.Overlap = overlap
 		p.Owners, p.Holes = files.needs.result()
 		if files.machine != nil {

@@ -28,6 +28,9 @@ type Change struct {
 	OfBytes int64     `json:"of_bytes"`
 	// Replaced reports that the base backup is of another server.
 	Replaced bool `json:"replaced,omitempty"`
+	// Inherited reports that the sizes are those of an earlier base backup. This one has another method than the good one,
+	// so it was not compared.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 // Fewer files and bytes than these change in the normal life of a small source, whatever their share is.
@@ -55,6 +58,15 @@ func (p Point) good() bool { return p.Suspect == nil && p.Damage == "" }
 // of its database.
 func (p Point) comparableTo(o Point) bool { return p.MethodName() == o.MethodName() }
 
+// History has the recovery points before a new one.
+type History struct {
+	Last Point   // it may be suspect or damaged
+	Good []Point // at least one
+}
+
+// LatestGood returns the good recovery point that was made last.
+func (h History) LatestGood() Point { return h.Good[Latest(h.Good)] }
+
 func onlyGood(points []Point) []Point {
 	return slices.DeleteFunc(slices.Clone(points), func(p Point) bool { return !p.good() })
 }
@@ -67,24 +79,21 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 		last = earlier[Latest(earlier)]
 	}
 	p.Serial = last.Serial + 1
-	earlier = onlyGood(earlier)
-	if from.MaxChange == nil || len(earlier) == 0 {
+	history := History{Last: last, Good: onlyGood(earlier)}
+	if from.MaxChange == nil || len(history.Good) == 0 {
 		return nil
 	}
-	good := earlier[Latest(earlier)]
-	replaced := from.Replaces != nil && from.Replaces(good)
-	if !replaced && !p.comparableTo(good) {
-		if last.Suspect != nil && !last.Suspect.Replaced { // nothing shows that the source is repaired
-			p.Suspect = last.Suspect
-		}
-		return nil
-	}
+	good := history.LatestGood()
+	replaced := from.Replaces != nil && from.Replaces(history)
 	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size, Replaced: replaced}, source: from.path}
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
 		c.Good = good.End.Add(time.Second - 1) // see DateByEnd
 	} else if err := c.trees(ctx, good, *p); err != nil {
 		return fmt.Errorf("compare with the %s: %w", good.name(), err)
+	}
+	if !replaced && !p.comparableTo(good) { // nothing shows whether an earlier loss is repaired
+		c.Bytes, c.Inherited = lastLoss(earlier, good), true
 	}
 	exceeds := func(some, all, few int64) bool {
 		return (some >= few || c.emptied) && float64(some) > *from.MaxChange*float64(all)
@@ -94,6 +103,17 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 		p.Suspect = new(c.Change)
 	}
 	return nil
+}
+
+// lastLoss returns the bytes that the server of a good base backup lacked in its last suspect one since then, or 0.
+func lastLoss(points []Point, good Point) int64 {
+	shrunk := slices.DeleteFunc(slices.Clone(points), func(p Point) bool {
+		return p.Serial < good.Serial || p.Suspect == nil || p.Suspect.Replaced
+	})
+	if len(shrunk) == 0 {
+		return 0
+	}
+	return shrunk[Latest(shrunk)].Suspect.Bytes
 }
 
 // Changes returns the change of each recovery point since the next in the list, which begins with the latest. That of the

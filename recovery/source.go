@@ -21,8 +21,9 @@ var ErrEmpty = errors.New("source is empty")
 type Source struct {
 	// These are stored with the base backup of a database: see Point.
 	Method, Version, Server, Inexact, ServerNeeds string
-	// Replaces reports whether another server has made the latest good base backup. It may be nil.
-	Replaces func(good Point) bool
+	Transactions                                  uint64
+	// Replaces reports whether another server has taken the place of that of the latest good base backup. It may be nil.
+	Replaces func(History) bool
 
 	path string // of an output: its name in the recovery point
 	info fs.FileInfo

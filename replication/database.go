@@ -227,17 +227,6 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	return m.storeBase(ctx, r, base)
 }
 
-// replaces reports whether another server has taken the place of that of a good base backup.
-func (m databaseMethod) replaces(base *dblog.BaseBackup, good recovery.Point, s State) bool {
-	if m.db.Engine == database.PostgreSQL {
-		return baseOf(good).OtherSystem(dblog.Base{Position: base.Position})
-	}
-	member, setUp, _ := strings.Cut(base.Server, " ")
-	formerMember, formerSetUp, _ := strings.Cut(good.Server, " ")
-	continuesLog := !s.Base.IsZero() && s.Suspect == nil // then an upgrade has changed that time
-	return member == formerMember && setUp != formerSetUp && !continuesLog
-}
-
 // storeBase makes a recovery point of a base backup, once its log is stored.
 func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.BaseBackup) (recovery.Point, error) {
 	var note recovery.LogNote
@@ -248,8 +237,12 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 		return err
 	})
 	source.Method, source.Version, source.Server, source.Inexact = base.Method, base.Version, base.Server, base.Inexact
-	source.ServerNeeds = base.ServerNeeds
-	source.Replaces = func(good recovery.Point) bool { return m.replaces(base, good, r.job.status().State) }
+	source.ServerNeeds, source.Transactions = base.ServerNeeds, base.Origin.Transactions
+	if m.db.Engine == database.MariaDB && !base.Origin.Restored && !r.accept {
+		// Its log can begin a branch too, after which only the size may change freely.
+		source.MaxChange = new(1.0)
+	}
+	source.Replaces = func(h recovery.History) bool { return m.replaces(base, h, r.job.status().State) }
 	source.Log = func() (string, recovery.LogNote) { return base.EndPosition(), note }
 	point, err := r.store(ctx, source)
 	if err == nil {

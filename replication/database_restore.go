@@ -158,9 +158,6 @@ func joinReasons(all ...string) string {
 	return strings.Join(slices.DeleteFunc(all, func(reason string) bool { return reason == "" }), "; ")
 }
 
-// ofOtherServer reports whether a base backup must not be the latest state until an operator accepts its server.
-func ofOtherServer(p recovery.Point) bool { return p.Suspect != nil && p.Suspect.Replaced }
-
 // stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
 func stateFor(at time.Time, points []recovery.Point, s State) State {
 	i := slices.IndexFunc(points, func(p recovery.Point) bool { return !p.End.After(at) })

@@ -47,6 +47,9 @@ func ChangeText(c *recovery.Change) string {
 	if c.Files > 0 {
 		amount = fmt.Sprintf("%s of %s files (%s)", words.Thousands(c.Files), words.Thousands(c.OfFiles), amount)
 	}
+	if c.Inherited {
+		return "the method of the backups has changed, after " + amount + " had vanished since " + utcSecond(c.Good)
+	}
 	return amount + " have changed or vanished since " + c.Good.UTC().Format(time.DateTime)
 }
 
@@ -164,9 +167,12 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 		Detail: ChangeText(s.Suspect) + ", more than max_change",
 		Advice: "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
 	}
+	if s.Suspect.Inherited {
+		a.Advice = "The good recovery points are kept. The new method can't show a repair: once the data is right, accept it with '" + s.AcceptCommand() + "'"
+	}
 	if s.Suspect.Replaced {
 		a.Title, a.Detail = fmt.Sprintf("another server has taken the place of %s", s.Dataset), "the new base backup is suspect: "+ChangeText(s.Suspect)
-		a.Advice = "The former server stays the latest state. Restore it, or accept the new one with '" + s.AcceptCommand() + "'"
+		a.Advice = "The former server stays the latest state. If the new one has the right data, accept it with '" + s.AcceptCommand() + "'. If not, restore the former one"
 	}
 	return a
 }

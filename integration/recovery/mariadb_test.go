@@ -19,7 +19,8 @@ import (
 
 type mariadb struct {
 	*server
-	id int // server-id
+	id   int    // server-id
+	port uint16 // 0 for only a Unix socket
 }
 
 var mariadbs atomic.Int64
@@ -27,7 +28,7 @@ var mariadbs atomic.Int64
 // newMariaDB starts a server without databases.
 func newMariaDB(t *testing.T) *mariadb {
 	t.Helper()
-	m := &mariadb{newServer(t, "mysql"), int(mariadbs.Add(1))}
+	m := &mariadb{server: newServer(t, "mysql"), id: int(mariadbs.Add(1))}
 	m.client = []string{"mariadb", "--no-defaults", "-S", m.dir + "/sock", "-u", "root", "-NBe"}
 	m.create("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir="+m.dir, "--datadir=")
 	m.start()
@@ -48,7 +49,8 @@ func (m *mariadb) start() {
 	m.launch(func() error {
 		_, err := m.try("SELECT 1")
 		return err
-	}, "/usr/sbin/mariadbd", "--no-defaults", "--datadir="+m.dir+"/data", "--socket="+m.dir+"/sock", "--pid-file="+m.dir+"/pid", "--tmpdir="+m.dir, "--skip-networking",
+	}, "/usr/sbin/mariadbd", "--no-defaults", "--datadir="+m.dir+"/data", "--socket="+m.dir+"/sock", "--pid-file="+m.dir+"/pid", "--tmpdir="+m.dir,
+		"--skip-networking="+strconv.FormatBool(m.port == 0), "--bind-address=127.0.0.1", "--port="+strconv.Itoa(int(m.port)),
 		"--server-id="+strconv.Itoa(m.id), "--log-bin=stock-bin", "--binlog-format=ROW", "--gtid-strict-mode", "--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M")
 }
 

@@ -69,29 +69,121 @@ func TestAnotherServerIsNotTheLatest(t *testing.T) {
 			v := startVault(t, engine, dsn, lost)
 			v.add()
 			v.awaitStored()
-			lost.kill()
-			s.run("rm", "-r", "data")
 			if p, is := lost.(postgresql); is {
+				p.kill()
+				s.run("rm", "-r", "data")
 				p.run(postgresBin(t)+"initdb", "--auth=trust", "--no-sync", "--pgdata=data")
 				p.start()
 				p.sql(documented(t, "recovery.md", "grants of postgresql") + "CREATE SCHEMA stock; CREATE TABLE stock.t (n serial PRIMARY KEY, v int)")
 			} else {
-				s.run("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir="+s.dir, "--datadir="+s.dir+"/data")
-				lost.start()
-				lost.sql("DELETE FROM mysql.global_priv WHERE user = ''; FLUSH PRIVILEGES;" + documented(t, "recovery.md", "grants of mariadb") + "CREATE DATABASE stock; CREATE TABLE stock.t (n INT)")
+				lost.(*mariadb).reinstall()
 			}
-			v.alarm("Another server has taken the place of stock")
-			if rows, err := v.rowsAt(time.Time{}); rows != "1" {
-				t.Errorf("the latest state has %q rows (%v), expected that of the lost server", rows, err)
-			}
-			if out, err := v.Run("backup", "run", "stock", "--accept"); err != nil {
-				t.Fatal(out)
-			}
-			v.awaitStored()
-			if rows, err := v.rowsAt(time.Time{}); rows != "0" {
-				t.Errorf("the latest state has %q rows (%v), expected that of the accepted server", rows, err)
-			}
+			v.expectOtherServer()
 		})
+	}
+}
+
+// reinstall replaces a server by one with an empty table. Unlike createMariaDB, it copies no installation.
+func (m *mariadb) reinstall() {
+	m.t.Helper()
+	m.kill()
+	m.run("rm", "-r", "data")
+	m.run("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir="+m.dir, "--datadir="+m.dir+"/data")
+	m.start()
+	m.sql("DELETE FROM mysql.global_priv WHERE user = ''; FLUSH PRIVILEGES;" + documented(m.t, "recovery.md", "grants of mariadb") + "CREATE DATABASE stock; CREATE TABLE stock.t (n INT)")
+}
+
+// expectOtherServer expects that a lost server with one row stays the latest state until its empty successor is accepted.
+func (v *vault) expectOtherServer() {
+	v.t.Helper()
+	v.alarm("Another server has taken the place of stock")
+	v.expectLatest("1", "the lost server")
+	if out, err := v.Run("backup", "run", "stock", "--accept"); err != nil {
+		v.t.Fatal(out)
+	}
+	v.awaitStored()
+	v.expectLatest("0", "the accepted server")
+}
+
+func (v *vault) expectLatest(want, of string) {
+	v.t.Helper()
+	if rows, err := v.rowsAt(time.Time{}); rows != want {
+		v.t.Errorf("the latest state has %q rows (%v), expected the %s of %s", rows, err, want, of)
+	}
+}
+
+// Each member of MariaDB has an installation of its own, so that alone does not show whether it has the data.
+func TestAnotherMemberOfMariaDB(t *testing.T) {
+	tier.Soak(t, 3*time.Minute)
+	// start stores a pair with one row, and then kills its primary a. The statements precede the first backup.
+	start := func(t *testing.T, statements string) (v *vault, a, b *mariadb) {
+		a, b = newMariaDB(t), newMariaDB(t)
+		a.port = testkit.FreePort(t)
+		a.reinstall()
+		a.sql(statements)
+		b.reinstall()
+		b.follow(a)
+		v = &vault{engine: "mariadb", source: a}
+		v.node = newBackupNode(t, v.engine, a.dsn("pharos_backup:change-me"), b.dsn("pharos_backup:change-me"))
+		v.complete()
+		a.sql("INSERT INTO stock.t VALUES (1)")
+		b.catchUp(a)
+		v.awaitStored()
+		a.kill()
+		return v, a, b
+	}
+	const promote = "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0"
+	t.Run("promoted", func(t *testing.T) {
+		v, _, b := start(t, "DO 0")
+		b.sql(promote + "; INSERT INTO stock.t VALUES (2)")
+		v.awaitStored()
+		v.expectLatest("2", "the promoted replica")
+	})
+	t.Run("empty", func(t *testing.T) {
+		v, _, b := start(t, "DO 0")
+		b.reinstall()
+		v.expectOtherServer()
+	})
+	t.Run("empty after a restore", func(t *testing.T) {
+		v, _, b := start(t, "CREATE TABLE mysql.pharos_restore (n INT) COMMENT = 'ABCDEFGHIJKL'")
+		b.reinstall()
+		v.expectOtherServer()
+	})
+	t.Run("replica of an empty server", func(t *testing.T) {
+		v, a, b := start(t, "DO 0")
+		b.sql("STOP SLAVE; RESET SLAVE ALL; TRUNCATE stock.t")
+		a.reinstall()
+		v.alarm("Another server has taken the place of stock")
+		b.follow(a)
+		a.kill()
+		b.sql(promote)
+		v.awaitStored()
+		v.expectOtherServer()
+	})
+	t.Run("replica in a new pair", func(t *testing.T) {
+		v, a, b := start(t, "FLUSH TABLES") // one transaction more than a new server has
+		v.Stop(time.Minute)
+		a.reinstall()
+		b.reinstall()
+		b.follow(a)
+		a.kill()
+		b.sql(promote)
+		v.Start()
+		v.expectOtherServer()
+	})
+}
+
+// follow makes a server the replica of another one with the same data.
+func (m *mariadb) follow(primary *mariadb) {
+	m.t.Helper()
+	m.sql(fmt.Sprintf("SET GLOBAL read_only = 1; RESET MASTER; SET GLOBAL gtid_slave_pos = '%s'", primary.sql("SELECT @@gtid_binlog_pos")))
+	m.sql(fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %d, MASTER_USER = 'root', MASTER_USE_GTID = slave_pos; START SLAVE", primary.port))
+}
+
+func (m *mariadb) catchUp(primary *mariadb) {
+	m.t.Helper()
+	if result := m.sql("SELECT MASTER_GTID_WAIT('" + primary.sql("SELECT @@gtid_binlog_pos") + "', 30)"); result != "0" {
+		m.t.Fatalf("the replica has not caught up: %s", m.sql("SHOW SLAVE STATUS"))
 	}
 }
 

@@ -173,11 +173,20 @@ type BaseBackup struct {
 	Version string
 	// Server identifies the data directory of MariaDB by the time at which it was set up. PostgreSQL has that in Position.
 	Server string
+	// Origin says where the data of a MariaDB server comes from.
+	Origin Origin
 	// Inexact names the tables that the backup may not have exactly; empty if there are none.
 	Inexact string
 	// ServerNeeds is the setting without which no server can load a dump; empty if there is none.
 	ServerNeeds string
 	stop        func()
+}
+
+// Origin has the facts that tell the successor of a MariaDB server from a new server.
+type Origin struct {
+	Restored     bool   // Pharos has restored its data to a directory
+	Replicated   bool   // it has been a replica
+	Transactions uint64 // the sum of the sequence numbers in gtid_current_pos
 }
 
 // EndPosition returns the position up to which a restore needs the log, when the backup is complete.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -129,8 +131,8 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err != nil {
 		return nil, err
 	}
-	var version, setUp string
-	if err := client.QueryRowContext(ctx, versionAndSetUp).Scan(&version, &setUp); err != nil {
+	var version, setUp, applied, current string
+	if err := client.QueryRowContext(ctx, serverFacts).Scan(&version, &setUp, &applied, &current); err != nil {
 		return nil, err
 	}
 	// Before the copy begins: it may wait with a lock until it is read.
@@ -144,9 +146,19 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		return nil, err
 	}
 	b.Version, b.Server = majorOfMariaDB(version), setUp
+	b.Origin = Origin{Restored: m.restoreID != "", Replicated: applied != "", Transactions: transactions(current)}
 	return b, nil
 }
 
-// versionAndSetUp also selects the time of mariadb-install-db, because a server has no ID of its own.
-const versionAndSetUp = `SELECT @@version, IFNULL(MIN(UNIX_TIMESTAMP(create_time)), '') FROM information_schema.tables
-WHERE table_schema = 'mysql' AND table_name = 'global_priv'`
+// serverFacts also selects the time of mariadb-install-db, because a server has no ID of its own.
+const serverFacts = `SELECT @@version, IFNULL(MIN(UNIX_TIMESTAMP(create_time)), ''), @@gtid_slave_pos, @@gtid_current_pos
+FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'global_priv'`
+
+// transactions adds up the sequence numbers of a position such as "0-1-270,1-2-5".
+func transactions(position string) (sum uint64) {
+	for gtid := range strings.SplitSeq(position, ",") {
+		n, _ := strconv.ParseUint(gtid[strings.LastIndex(gtid, "-")+1:], 10, 64) // an empty position has none
+		sum += n
+	}
+	return sum
+}

@@ -1,0 +1,46 @@
+package replication
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/recovery/dblog"
+)
+
+// replaces reports whether a base backup is of another server than the latest good one.
+func (m databaseMethod) replaces(base *dblog.BaseBackup, h recovery.History, s State) bool {
+	good := h.LatestGood()
+	if m.db.Engine == database.PostgreSQL {
+		return baseOf(good).OtherSystem(dblog.Base{Position: base.Position})
+	}
+	// The members of MariaDB share no identity, so several facts stand in for it.
+	installed := setUpOf(base.Server)
+	continuesLog := !s.Base.IsZero() && s.Suspect == nil
+	known := slices.ContainsFunc(h.Good, func(p recovery.Point) bool { return setUpOf(p.Server).Equal(installed) })
+	switch {
+	case good.Server == "": // earlier programs have not noted it
+		return false
+	case base.Server == good.Server, continuesLog: // an upgrade changes the time of the setup
+		return false
+	case ofOtherServer(h.Last): // this member may have been rebuilt from that server
+		return true
+	case known, base.Origin.Restored:
+		return false
+	case base.Origin.Replicated: // of the former server, unless it is new and lacks transactions of the backup
+		return installed.After(good.Start()) && base.Origin.Transactions < good.Transactions
+	}
+	return true
+}
+
+// setUpOf returns the time in a recovery.Point.Server of MariaDB, which follows the name of the member.
+func setUpOf(server string) time.Time {
+	seconds, _ := strconv.ParseInt(server[strings.LastIndex(server, " ")+1:], 10, 64) // 0 if it is not known
+	return time.Unix(seconds, 0)
+}
+
+// ofOtherServer reports whether a base backup must not be the latest state until an operator accepts its server.
+func ofOtherServer(p recovery.Point) bool { return p.Suspect != nil && p.Suspect.Replaced }
