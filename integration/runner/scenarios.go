@@ -53,7 +53,7 @@ func variants(tests []marked) (all []scenario) {
 	add("SeaweedFS", seaweedFS, 2, "replication/objects", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$")
 	add("SeaweedFS", seaweedFS, 2, "integration/recovery", "^TestOnlyTheStoreIsLeft$")
 
-	newest := scenario{peer: "postgresql", env: []string{"PHAROS_POSTGRESQL=" + filepath.Join(cache(), "postgresql", "bin")}}
+	newest := scenario{peer: "postgresql", wrapper: []string{"integration/peers/postgresql"}}
 	const postgreSQL = "PostgreSQL|Tablespaces|PointInTime/postgresql"
 	add("the newest PostgreSQL", newest, 2, "integration/recovery", postgreSQL)
 	newest.tier = tier.Soaking
