@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -48,9 +49,27 @@ func newDataDirectory(path string, size int64) (_ dataDirectory, err error) {
 // Name returns the path for messages.
 func (d dataDirectory) Name() string { return filepath.Clean(d.Root.Name()) }
 
+// lockWait is how long the lock of a directory may outlive its holder. Each program that this process starts, such as
+// a hook, shares the lock from its fork to its exec (flock(2)).
+const lockWait = 3 * time.Second
+
+// takeLock locks the directory. It returns an error if another restore has the lock for longer than lockWait.
+func (d dataDirectory) takeLock() error {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		late := time.Since(start) > lockWait
+		err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if !errors.Is(err, unix.EWOULDBLOCK) { // NFS may have no locks
+			return nil
+		}
+		if late {
+			return fmt.Errorf("another restore is writing to %s", d.Name())
+		}
+	}
+}
+
 func (d dataDirectory) prepare(size int64) error {
-	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) { // NFS may have no locks
-		return fmt.Errorf("another restore is writing to %s", d.Name())
+	if err := d.takeLock(); err != nil {
+		return err
 	}
 	names, err := d.lock.Readdirnames(0)
 	if err != nil {

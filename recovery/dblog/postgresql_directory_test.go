@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -51,6 +52,53 @@ func TestUnfinishedRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused(0, "is not empty") // a directory with a control file is never deleted
+}
+
+// TestLockOutlivesItsHolder locks a directory while a child process still has the former lock, as each child has
+// between fork and exec.
+func TestLockOutlivesItsHolder(t *testing.T) {
+	path := t.TempDir()
+	dir := must(newDataDirectory(path, 0))
+	child := exec.Command("sleep", "0.2")
+	child.ExtraFiles = []*os.File{dir.lock}
+	if err := child.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = child.Wait() }()
+	dir.close()
+
+	dir, err := newDataDirectory(path, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir.close()
+}
+
+// TestChangesBeforeTheLockCount opens a directory, which another restore then changes and installs.
+func TestChangesBeforeTheLockCount(t *testing.T) {
+	path := t.TempDir() + "/data.restore"
+	other := &staged{dataDirectory: must(newDataDirectory(path, 0))}
+	if err := other.saveNote(); err != nil {
+		t.Fatal(err)
+	}
+	waiting := must(openStaged(path))
+	defer waiting.close()
+	other.Started = true
+	if err := other.saveNote(); err != nil {
+		t.Fatal(err)
+	}
+	other.close()
+
+	err := waiting.acquire(&postgreSQL{}) // as root, it then fails on a host without the user of the server
+	if !waiting.Started {
+		t.Errorf("found the former note and the error %v, want the note of the other restore", err)
+	}
+	if err := os.Rename(path, filepath.Dir(path)+"/data"); err != nil {
+		t.Fatal(err)
+	}
+	if err := waiting.acquire(&postgreSQL{}); err == nil || !strings.Contains(err.Error(), "has moved") {
+		t.Errorf("found the error %v, want that installed data is left alone", err)
+	}
 }
 
 func TestRestoreWithoutSpace(t *testing.T) {

@@ -74,11 +74,10 @@ func openStaged(path string) (d *staged, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var text []byte
 	if d.lock, err = d.Open("."); err == nil {
-		text, err = d.ReadFile(noteFile)
+		err = d.readNote()
 	}
-	if err = cmp.Or(err, json.Unmarshal(text, &d.stageNote)); err != nil {
+	if err != nil {
 		d.close()
 		return nil, fmt.Errorf("%s has no restored database: %w", path, err)
 	}
@@ -87,15 +86,28 @@ func openStaged(path string) (d *staged, err error) {
 
 // acquire locks the directory, and finds the user of its server. Programs inherit the lock.
 func (d *staged) acquire(engine preparer) (err error) {
-	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		return fmt.Errorf("another restore is writing to %s", d.path)
+	if err := d.takeLock(); err != nil {
+		return err
 	}
 	dir, err := d.lock.Stat()
 	if err != nil {
 		return err
 	}
+	// The former holder of the lock may have installed the directory, or changed its note.
+	if atPath, err := os.Stat(d.path); err != nil || !os.SameFile(dir, atPath) {
+		return fmt.Errorf("another restore has moved %s", d.path)
+	}
+	if err := d.readNote(); err != nil {
+		return err
+	}
 	d.owner, err = serverOwner(dir, engine)
 	return err
+}
+
+func (d *staged) readNote() error {
+	text, err := d.ReadFile(noteFile)
+	d.stageNote = stageNote{}
+	return cmp.Or(err, json.Unmarshal(text, &d.stageNote))
 }
 
 func (d *staged) saveNote() error {
