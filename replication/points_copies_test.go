@@ -1,3 +1,7 @@
+//go:build !race
+
+// These tests need the rig of points_test.go.
+
 package replication
 
 import (
