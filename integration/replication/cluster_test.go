@@ -5,16 +5,20 @@ import (
 	"crypto/ed25519"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // timeout limits the waits. Some of them last until a lease has expired.
@@ -132,12 +136,33 @@ func (n *node) identical(target store.S3) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	testkit.Within(n.t, 20*time.Second, func() error { // the test of a store has one for a moment
-		if uploads, err := b.Uploads(n.t.Context(), ""); err != nil || len(uploads) > 0 {
-			return fmt.Errorf("unfinished uploads: %+v, %v", uploads, err)
+	// The test of a store has an upload for a moment.
+	testkit.Within(n.t, 20*time.Second, func() error { return noUploads(n.t.Context(), b) })
+}
+
+// noUploads returns an error if a bucket has an unfinished upload. MinIO also lists one that it has discarded after a
+// broken request to join its parts. That one has no data, and no client can abort it.
+func noUploads(ctx context.Context, bucket store.Store) error {
+	uploads, err := bucket.Uploads(ctx, "")
+	for _, u := range uploads {
+		parts, err := bucket.Parts(ctx, u)
+		if discarded := storetest.IsMinIO() && errors.Is(err, store.ErrNotFound); !discarded {
+			return fmt.Errorf("found the unfinished upload %+v with %d parts (%v)", u, len(parts), err)
 		}
-		return nil
-	})
+	}
+	return err
+}
+
+func TestUnfinishedUploadIsFound(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	bucket := openBucket(t, storetest.StartServer(t).Settings(t, "target"))
+	if _, err := bucket.StartUpload(t.Context(), "copies/large/1", nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := noUploads(t.Context(), bucket); err == nil || !strings.Contains(err.Error(), "copies/large/1") {
+		t.Errorf("found %v, want an error that names the upload", err)
+	}
 }
 
 // link is a TCP proxy whose connections can be cut.
