@@ -63,6 +63,8 @@ func TestSoakFirmwareObstacle(t *testing.T) {
 	tier.Soak(t, 3*time.Minute)
 	s := newTwoSites(t, "5m", "web-1")
 	web, folder := s.city.hv.Machine("web-1"), s.city.hv.Dir
+	// The first backup must have ended: it would hold the machine, once that is shut off.
+	s.remote.await("switchover shop --dry-run", "No obstacles")
 	web.Shutdown()
 	hypervisor.Run(t, "cp", "/usr/share/OVMF/OVMF_CODE.fd", "/usr/share/OVMF/OVMF_VARS.fd", folder)
 	const firmware = "<loader readonly='yes' type='pflash'>%s/OVMF_CODE.fd</loader><nvram template='%[1]s/OVMF_VARS.fd'>%[1]s/web-1_VARS.fd</nvram></os>"
