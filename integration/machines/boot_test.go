@@ -167,6 +167,7 @@ func TestThinDiskIsCopiedWithoutItsHoles(t *testing.T) {
 	s.web.Exec(fmt.Sprintf("dd if=/dev/zero bs=4k count=1 | tr '\\0' x | dd of=/dev/vdb bs=4k seek=%d conv=fsync", size/4096*3/4))
 	s.awaitLocal()
 	t.Logf("RESULT %d GiB: started %v after the order, and copied %v after the guest was ready", size>>30, task.Boot.Started.Sub(began), time.Since(task.Boot.Ready))
+	s.Kill() // the backup of the step protect would start the machine paused, and so lock its images
 	s.web.Kill()
 	hypervisor.Run(t, "qemu-io", "-c", fmt.Sprintf("write -P 0x78 %d 4k", size*3/4), source)
 	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
