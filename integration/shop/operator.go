@@ -54,6 +54,9 @@ func (o *operator) act() (changed bool) {
 	var due *suggestion
 	for _, p := range v.Summary.Problems {
 		s := suggestion{p.Cause, string(p.Node), p.Command}
+		if advice := advisedRepair.FindStringSubmatch(p.Detail); advice != nil {
+			s.command = advice[1]
+		}
 		since, known := before[s]
 		if !known {
 			since = v.At
@@ -67,6 +70,10 @@ func (o *operator) act() (changed bool) {
 		return false
 	}
 	o.shown[*due] = time.Time{}
+	if strings.HasPrefix(due.command, "REPAIR TABLE ") {
+		o.repairTable(due.command)
+		return true
+	}
 	node := v.Node
 	if due.node != "" {
 		node = due.node
@@ -76,6 +83,26 @@ func (o *operator) act() (changed bool) {
 	}
 	o.follow(node, due.command, longestChain)
 	return !readOnly.MatchString(due.command)
+}
+
+// advisedRepair matches the statement that a failed dump asks for. A loss of power can crash a MyISAM table, and a
+// backup never repairs it.
+var advisedRepair = regexp.MustCompile("run (REPAIR TABLE `\\w+`\\.`\\w+`)")
+
+// repairTable runs a statement of advisedRepair on the primary. If that fails, the alarm stays, and the judge reports it.
+func (o *operator) repairTable(statement string) {
+	for _, s := range o.sites {
+		if !o.phone.acceptsWrites(s.name) {
+			continue
+		}
+		c := judge.Command{Period: judge.Period{From: time.Now()}, Node: s.name, Text: "mariadb -e '" + statement + "'"}
+		var err error
+		if c.Stdout, err = run(s.database, c.Text); err != nil {
+			c.Exit, c.Stderr = -1, err.Error()
+		}
+		c.To = time.Now()
+		o.with(func(r *judge.Record) { r.Commands = append(r.Commands, c) })
+	}
 }
 
 // readOnly matches the commands that only show something.
