@@ -72,6 +72,7 @@ func (o *operator) act() (changed bool) {
 	o.shown[*due] = time.Time{}
 	if strings.HasPrefix(due.command, "REPAIR TABLE ") {
 		o.repairTable(due.command)
+		o.follow(v.Node, "pharos backup run shopdb", longestChain) // as docs/recovery.md says
 		return true
 	}
 	node := v.Node
