@@ -97,8 +97,9 @@ func (o *operator) repairTable(statement string) {
 			continue
 		}
 		c := judge.Command{Period: judge.Period{From: time.Now()}, Node: s.name, Text: "mariadb -e '" + statement + "'"}
-		var err error
-		if c.Stdout, err = run(s.database, c.Text); err != nil {
+		out, err := run(s.database, c.Text)
+		c.Stdout = out
+		if err != nil {
 			c.Exit, c.Stderr = -1, err.Error()
 		}
 		c.To = time.Now()
