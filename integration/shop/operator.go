@@ -86,11 +86,12 @@ func (o *operator) act() (changed bool) {
 	return !readOnly.MatchString(due.command)
 }
 
-// advisedRepair matches the statement that a failed dump asks for. A loss of power can crash a MyISAM table, and a
-// backup never repairs it.
+// advisedRepair matches the statement that a failed dump asks for. A loss of power can crash a
+// MyISAM table, and a backup never repairs it.
 var advisedRepair = regexp.MustCompile("run (REPAIR TABLE `\\w+`\\.`\\w+`)")
 
-// repairTable runs a statement of advisedRepair on the primary. If that fails, the alarm stays, and the judge reports it.
+// repairTable runs a statement of advisedRepair on each server that may accept writes. If the
+// repair fails, so does the next backup: the alarm stays, and the judge reports it.
 func (o *operator) repairTable(statement string) {
 	for _, s := range o.sites {
 		if !o.phone.acceptsWrites(s.name) {
