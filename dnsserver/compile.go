@@ -30,6 +30,9 @@ type zoneAnswers struct {
 
 	steered [][]byte // names whose addresses a decision gives
 	loose   []loose  // names with a CNAME that leads to a steered name or out of the zone
+
+	base         *zoneAnswers // of zone.Base()
+	dependencies []dependency // of the entries in table; only in the base
 }
 
 // answers returns the table for questions with or without the DO bit.
@@ -56,6 +59,7 @@ type compiler struct {
 	star bool   // it is a wildcard's
 
 	stars []star
+	used  []uint32 // the other names in the answers of the entry; see dependency
 }
 
 // star is the name that a wildcard lies below.
@@ -68,8 +72,23 @@ type star struct {
 // lacks.
 const unlistedType = 0xFF00 - 1
 
-// compileZone makes a zone ready. yield is called every so often.
+// compileZone makes a zone without edits ready. yield is called every so often.
 func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
+	c := newCompiler(zone)
+	z := c.z
+	z.base = z
+	c.uses = c.noteUse
+	c.compileTable(yield)
+	c.uses = nil // signed answers have no further names
+	if z.signer != nil {
+		c.dnssec = true
+		c.compileTable(yield)
+	}
+	return z
+}
+
+// newCompiler returns the compiler of a zone whose tables are still empty.
+func newCompiler(zone *zones.Zone) *compiler {
 	z := &zoneAnswers{zone: zone, apex: zone.Apex(), signer: zone.Signer(), negTTL: zone.NegativeTTL()}
 	z.setSerial(zone.Serial())
 	c := &compiler{z: z}
@@ -79,11 +98,7 @@ func compileZone(zone *zones.Zone, yield func()) *zoneAnswers {
 	c.lone.index.build([]*zoneAnswers{z})
 	c.msg.track = true
 	c.compileMissing()
-	c.compileTable(yield)
-	if c.dnssec = z.signer != nil; c.dnssec {
-		c.compileTable(yield)
-	}
-	return z
+	return c
 }
 
 // compileTable compiles all names of the zone, with signatures if c.dnssec is set.
@@ -92,8 +107,11 @@ func (c *compiler) compileTable(yield func()) {
 	t.yield, c.stars = yield, nil
 	t.resize(c.z.zone.Records()*4/3 + 8)
 	c.z.zone.Walk(func(owner []byte, sets []zones.RRset, flags zones.NodeFlags) bool {
-		if flags&(zones.FlagBelowCut|zones.FlagBelowDNAME) == 0 {
+		if hasEntry(flags) {
 			c.node(owner, sets, flags)
+			if place, ok := t.add(c.name.hash[0], c.buf); ok {
+				c.keepDependencies(place)
+			}
 		}
 		yield()
 		return true
@@ -105,6 +123,11 @@ func (c *compiler) compileTable(yield func()) {
 	}
 	t.trim()
 	t.yield = nil
+}
+
+// hasEntry reports whether a name is in the tables. Glue and occluded names are not.
+func hasEntry(flags zones.NodeFlags) bool {
+	return flags&(zones.FlagBelowCut|zones.FlagBelowDNAME) == 0
 }
 
 // failedZone answers SERVFAIL to everything below its name.
@@ -142,7 +165,7 @@ func below(n, apex []byte, apexLabels int) (h uint64, ok bool) {
 	return 0, false
 }
 
-// node compiles a name.
+// node compiles the entry of a name into c.buf.
 func (c *compiler) node(owner []byte, sets []zones.RRset, flags zones.NodeFlags) {
 	z := c.z
 	c.name.set(owner)
@@ -190,7 +213,6 @@ func (c *compiler) node(owner []byte, sets []zones.RRset, flags zones.NodeFlags)
 	if len(e) > maxEntry {
 		c.buf = append(c.buf[:len(head)], e.flags()|isSlow, 0, 0)
 	}
-	z.answers(c.dnssec).add(c.name.hash[0], c.buf)
 }
 
 // negativeClashes says whether the shared negative answer can't be used.

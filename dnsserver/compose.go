@@ -30,6 +30,8 @@ type composer struct {
 	dnames  []uint64         // hashes of the names that own a DNAME in the answer
 	targets [][]byte         // names whose addresses are in the additional section
 	owner   [maxName + 1]byte
+
+	uses func(name []byte) // gets the other names whose records an answer may have; may be nil
 }
 
 // outcome is how composing ended.
@@ -96,6 +98,9 @@ func (c *composer) step(v *view, qtype uint16) bool {
 	n := o.at.bytes()
 	o.result = z.zone.Lookup(n, qtype)
 	r := &o.result
+	if o.hops > 0 && c.uses != nil {
+		c.uses(c.source(n))
+	}
 	if o.hops == 0 && (r.Wildcard || r.Kind == zones.DNAME) {
 		o.matched = o.at.labelsBelow(r.Encloser)
 	}
@@ -315,5 +320,8 @@ func (c *composer) once(target []byte) bool {
 		}
 	}
 	c.targets = append(c.targets, target)
+	if c.uses != nil {
+		c.uses(target)
+	}
 	return true
 }

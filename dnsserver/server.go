@@ -84,13 +84,15 @@ func (s *Server) Set(d Data) {
 	}
 }
 
-// Prepare compiles zones for a later Set, so that it is quick. Meanwhile Set can be called for the
+// Prepare compiles zones without edits for a later Set, so that it is quick. Meanwhile Set can be called for the
 // present zones. The next Set with other zones discards all prepared zones that it does not use.
 func (s *Server) Prepare(zs []*zones.Zone) {
 	v := s.view.Load()
 	served := make(map[*zones.Zone]bool, len(v.zones))
 	for _, z := range v.zones {
-		served[z.zone] = true
+		if z.zone != nil {
+			served[z.base.zone] = true
+		}
 	}
 	ahead := make(map[*zones.Zone]*zoneAnswers)
 	yield := s.newYield()

@@ -1,6 +1,9 @@
 package dnsserver
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // table finds the compiled answers of a zone by name: an open-addressed hash
 // table over entries in byte arenas. It holds few pointers, so a million names
@@ -82,24 +85,53 @@ func (t *table) at(place uint32) entry {
 	return entry(t.chunks[place>>chunkBits][place&(1<<chunkBits-1):])
 }
 
-// add copies an entry in. It fails when 4 GiB of entries are full.
-func (t *table) add(h uint64, e []byte) bool {
-	last := len(t.chunks) - 1
-	if last < 0 || len(t.chunks[last])+len(e) > 1<<chunkBits {
-		if last+1 == 1<<(32-chunkBits) {
-			return false
-		}
-		t.chunks = append(t.chunks, nil)
-		last++
+// add copies an entry in, and returns its place. It fails when 4 GiB of entries are full.
+func (t *table) add(h uint64, e []byte) (place uint32, ok bool) {
+	if place, ok = t.store(e); !ok {
+		return 0, false
 	}
-	place := uint32(last<<chunkBits | len(t.chunks[last]))
-	t.chunks[last] = append(t.chunks[last], e...)
 	if (t.n+1)*4 > len(t.slots)*3 {
 		t.resize(2*len(t.slots) + 4)
 	}
 	t.put(h&^0xFFFFFFFF | uint64(place+1))
 	t.n++
-	return true
+	return place, true
+}
+
+// store copies an entry into the chunks, without a slot.
+func (t *table) store(e []byte) (place uint32, ok bool) {
+	last := len(t.chunks) - 1
+	if last < 0 || len(t.chunks[last])+len(e) > 1<<chunkBits {
+		if last+1 == 1<<(32-chunkBits) {
+			return 0, false
+		}
+		t.chunks = append(t.chunks, nil)
+		last++
+	}
+	place = uint32(last<<chunkBits | len(t.chunks[last]))
+	t.chunks[last] = append(t.chunks[last], e...)
+	return place, true
+}
+
+// fork returns a table that shares the entries of t. Its method replace does not change t.
+func (t *table) fork() table {
+	return table{slots: slices.Clone(t.slots), chunks: append(slices.Clone(t.chunks), nil), n: t.n}
+}
+
+// replace replaces the entry with the same name, if there is one. The flag hasStar stays, because
+// it depends on another name.
+func (t *table) replace(h uint64, e entry) {
+	for i := t.slot(h); t.slots[i] != 0; i = (i + 1) % uint64(len(t.slots)) {
+		old := t.at(uint32(t.slots[i]) - 1)
+		if string(old.name()) != string(e.name()) {
+			continue
+		}
+		e.setFlag(old.flags() & hasStar)
+		if place, ok := t.store(e); ok {
+			t.slots[i] = h&^0xFFFFFFFF | uint64(place+1)
+		}
+		return
+	}
 }
 
 func (t *table) put(s uint64) {
@@ -148,6 +180,9 @@ func (t *table) size() int {
 
 // entry holds the answers of a name. Data of other entries may follow.
 type entry []byte
+
+// name returns the name without the apex.
+func (e entry) name() []byte { return e[1 : 1+int(e[0])] }
 
 func (e entry) flags() byte { return e[1+int(e[0])] }
 

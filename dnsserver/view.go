@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/miekg/dns"
@@ -368,6 +369,9 @@ func (v *view) next(d Data, yield func()) *view {
 		w.zones = v.compileZones(d, yield)
 		w.index.build(w.zones)
 		w.special = w.settle()
+		if slices.EqualFunc(d.Zones, v.data.Zones, sameBase) { // the prepared zones are still to come
+			w.ahead = v.ahead
+		}
 	}
 	w.setSerials()
 	var answers map[string]*policy.Answer
@@ -399,6 +403,7 @@ func (v *view) compileZones(d Data, yield func()) []*zoneAnswers {
 	for _, z := range v.zones {
 		if z.zone != nil {
 			old[z.zone] = z
+			old[z.base.zone] = z.base
 		}
 	}
 	zs := make([]*zoneAnswers, 0, len(d.Zones)+len(d.Failed))
@@ -408,12 +413,12 @@ func (v *view) compileZones(d Data, yield func()) []*zoneAnswers {
 			continue
 		}
 		seen[z.Name()] = true
-		c := old[z]
+		c := cmp.Or(old[z], old[z.Base()], v.ahead[z.Base()])
 		if c == nil {
-			c = v.ahead[z]
+			c = compileZone(z.Base(), yield)
 		}
-		if c == nil {
-			c = compileZone(z, yield)
+		if c.zone != z {
+			c = c.withEdits(z, yield)
 		}
 		zs = append(zs, c)
 	}

@@ -7,13 +7,15 @@ import (
 	"time"
 )
 
-// Revision has the answers for all steered names. It is immutable.
+// Revision has the answers for all steered names, and the records that entries give to other
+// names. It is immutable.
 type Revision struct {
 	Number  uint64             // increases by one; each node counts on its own
 	Digest  [32]byte           // equal on all nodes with the same answers; lowered TTLs are not included
 	Made    time.Time          // time of the decision
 	Groups  []Group            // client groups; Groups[i] has the number i+1, and 0 stands for all other clients
 	Answers map[string]*Answer // by canonical name; unchanged answers are the same pointers as in the previous revision
+	Records map[string]Records // by canonical name; nil if there are none
 	VIPs    []VIP              // VIPs of this node's site, in the order of Config.VIPs
 }
 

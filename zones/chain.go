@@ -45,7 +45,7 @@ func (z *Zone) Signatures(owner []byte, typ uint16) RRset {
 	if !ok || typ == 0 {
 		return RRset{}
 	}
-	return signaturesOf(nodeAt(z.chain.data, off), typ)
+	return signaturesOf(z.editedLink(nodeAt(z.chain.data, off)), typ)
 }
 
 func signaturesOf(n node, typ uint16) RRset {
@@ -67,7 +67,7 @@ func (z *Zone) Covering(name []byte) (nsec, signatures RRset, steered bool) {
 		rel, _ := below(name, z.apex)
 		off = c.before(rel)
 	}
-	n := nodeAt(c.data, off)
+	n := z.editedLink(nodeAt(c.data, off))
 	nsec, _ = readSet(n.data)
 	nsec.Owner, nsec.Type = n.rel, dns.TypeNSEC
 	return nsec, signaturesOf(n, dns.TypeNSEC), n.flags&FlagSteered != 0
@@ -88,11 +88,6 @@ func (c *chain) before(rel []byte) uint32 {
 // are answered now.
 func (z *Zone) SteeredNSEC(owner []byte, ttl uint32, hasA, hasAAAA bool) RRset {
 	nsec, _, _ := z.Covering(owner)
-	next := nsec.data[2:]
-	end := 0
-	for next[end] != 0 {
-		end += 1 + int(next[end])
-	}
 	types := []uint16{dns.TypeRRSIG, dns.TypeNSEC}
 	static := z.Lookup(owner, typeANY)
 	static.Each(func(s RRset) bool {
@@ -106,7 +101,17 @@ func (z *Zone) SteeredNSEC(owner []byte, ttl uint32, hasA, hasAAAA bool) RRset {
 		types = append(types, typeAAAA)
 	}
 	slices.Sort(types)
-	return NewRRset(nsec.Owner, dns.TypeNSEC, ttl, appendBitmap(slices.Clone(next[:end+1]), types))
+	return NewRRset(nsec.Owner, dns.TypeNSEC, ttl, appendBitmap(slices.Clone(nextName(nsec)), types))
+}
+
+// nextName returns the next name in an NSEC record.
+func nextName(nsec RRset) []byte {
+	rdata := nsec.data[2:]
+	end := 0
+	for rdata[end] != 0 {
+		end += 1 + int(rdata[end])
+	}
+	return rdata[:end+1]
 }
 
 // appendBitmap appends the type bit maps of an NSEC record (RFC 4034 §4.1.2). types must be sorted.

@@ -73,7 +73,7 @@ type spot struct {
 // spot looks up a relative name, and reports whether it exists.
 func (z *Zone) spot(rel []byte) (s spot, ok bool) {
 	if off, found := z.index.get(z.data, rel); found {
-		s.node = nodeAt(z.data, off)
+		s.node = z.edited(nodeAt(z.data, off))
 		s.flags, ok = s.node.flags, true
 	}
 	if z.overlay != nil {

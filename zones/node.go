@@ -68,6 +68,15 @@ func appendNodeHead(d, rel []byte, flags NodeFlags, sets int) []byte {
 	return binary.AppendUvarint(append(d, uint8(flags)), uint64(sets))
 }
 
+// appendNode appends a node with its RRsets, which must be sorted by type.
+func appendNode(d, rel []byte, flags NodeFlags, sets []RRset) []byte {
+	d = appendNodeHead(d, rel, flags, len(sets))
+	for _, s := range sets {
+		d = append(appendSetHead(d, s.Type, s.TTL, s.count, len(s.data)), s.data...)
+	}
+	return d
+}
+
 // appendSetHead appends the start of an RRset, which its records of size octets must follow.
 func appendSetHead(d []byte, typ uint16, ttl uint32, count, size int) []byte {
 	d = binary.BigEndian.AppendUint16(d, typ)

@@ -32,7 +32,7 @@ func (z *Zone) WithNames(names ...string) (*Zone, error) {
 	o := &overlay{names: map[string]bool{}}
 	var errs []error
 	for _, name := range names {
-		rel, err := c.steerable(name)
+		rel, err := c.writable(name, "steered")
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -80,8 +80,9 @@ func (z *Zone) Relevant(warnings policy.Problems, steered []string) policy.Probl
 	})
 }
 
-// steerable returns the relative name, or the reason why the name can't be steered.
-func (z *Zone) steerable(name string) ([]byte, error) {
+// writable returns the relative name, or the reason why the name can have no records of its own.
+// verb continues "can't be".
+func (z *Zone) writable(name, verb string) ([]byte, error) {
 	wire, err := NameToWire(name)
 	if err != nil {
 		return nil, err
@@ -94,11 +95,11 @@ func (z *Zone) steerable(name string) ([]byte, error) {
 	r := z.Lookup(wire, typeA)
 	switch {
 	case r.Kind == Delegation && !r.Wildcard:
-		return nil, fmt.Errorf("%s can't be steered: the zone delegates %s", name, NameText(r.RRset.Owner))
+		return nil, fmt.Errorf("%s can't be %s: the zone delegates %s", name, verb, NameText(r.RRset.Owner))
 	case r.Kind == DNAME:
-		return nil, fmt.Errorf("%s can't be steered: it is below the DNAME record of %s", name, NameText(r.RRset.Owner))
+		return nil, fmt.Errorf("%s can't be %s: it is below the DNAME record of %s", name, verb, NameText(r.RRset.Owner))
 	case r.Kind == CNAME && !r.Wildcard:
-		return nil, fmt.Errorf("%s can't be steered: the zone has a CNAME record there", name)
+		return nil, fmt.Errorf("%s can't be %s: the zone has a CNAME record there", name, verb)
 	}
 	return rel, nil
 }
@@ -121,4 +122,17 @@ func (z *Zone) Hidden() []string {
 // absolute appends the apex to a relative name.
 func (z *Zone) absolute(rel []byte) []byte {
 	return append(append(make([]byte, 0, len(rel)+len(z.apex)), rel...), z.apex...)
+}
+
+// steeredNames returns the names of WithNames, in no order.
+func (z *Zone) steeredNames() (names []string) {
+	if z.overlay == nil {
+		return nil
+	}
+	for rel, steered := range z.overlay.names {
+		if steered {
+			names = append(names, NameText(z.absolute([]byte(rel))))
+		}
+	}
+	return names
 }

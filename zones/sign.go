@@ -79,10 +79,7 @@ func (z *Zone) withKeys(keys []*Key, pace *pacer) *Zone {
 			slices.SortFunc(sets, func(a, b RRset) int { return cmp.Compare(a.Type, b.Type) })
 		}
 		c.index.add(n.rel, uint32(len(c.data)))
-		c.data = appendNodeHead(c.data, n.rel, n.flags, len(sets))
-		for _, s := range sets {
-			c.data = append(appendSetHead(c.data, s.Type, s.TTL, s.count, len(s.data)), s.data...)
-		}
+		c.data = appendNode(c.data, n.rel, n.flags, sets)
 	}
 	return &c
 }

@@ -44,18 +44,32 @@ func (z *Zone) Walk(f func(owner []byte, sets []RRset, flags NodeFlags) bool) {
 			}
 		}
 		owner = append(append(owner[:0], n.rel...), z.apex...)
-		sets = sets[:0]
-		d = n.data
-		for range n.sets {
-			var s RRset
-			s, d = readSet(d)
-			if s.Owner = owner; flags&FlagSteered == 0 || !isAddress(s.Type) {
-				sets = append(sets, s)
-			}
-		}
+		d = n.skip()
+		sets = spot{z.edited(n), flags}.appendSets(sets[:0], owner)
 		if !f(owner, sets, flags) {
 			return
 		}
 	}
 	visitExtra(nil, true)
+}
+
+// RRsets returns the RRsets and the flags that Walk has for a name of the zone.
+func (z *Zone) RRsets(owner []byte) ([]RRset, NodeFlags) {
+	rel, _ := below(owner, z.apex)
+	s, _ := z.spot(rel)
+	return s.appendSets(nil, owner), s.flags
+}
+
+// appendSets appends the RRsets of a name, except the static addresses of a steered name.
+func (s spot) appendSets(sets []RRset, owner []byte) []RRset {
+	d := s.data
+	for range s.sets {
+		var set RRset
+		set, d = readSet(d)
+		set.Owner = owner
+		if s.flags&FlagSteered == 0 || !isAddress(set.Type) {
+			sets = append(sets, set)
+		}
+	}
+	return sets
 }

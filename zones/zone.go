@@ -46,6 +46,7 @@ type Zone struct {
 	digest  [32]byte
 	overlay *overlay // nil: no steered names
 	chain   *chain   // nil: not signed
+	edits   *edits   // nil: no records from entries
 	cut     bool     // a file of the zone does not end with a newline
 }
 

@@ -21,22 +21,27 @@ const namesPerSlice = 256
 // static records with the zone.
 type Content struct {
 	zone    *zones.Zone
-	static  [32]byte       // digest of the records that do not depend on a revision
+	static  [32]byte       // digest of the records of the base that do not depend on a revision
 	steered []*steeredName // in canonical order
 	digest  [32]byte
 	answers uint64
 }
 
 // NewContent returns the content of a zone with the answers of a revision. previous may be nil. If it
-// has the same zone, only changed RRsets are built and signed. It fails if a steered name has no
+// has the same base, only changed RRsets are built and signed. It fails if a steered name has no
 // answer, as on a node that waits for peers.
 func NewContent(z *zones.Zone, r *policy.Revision, previous *Content) (*Content, error) {
-	if previous == nil || previous.zone != z {
-		previous = staticContent(z)
+	if previous == nil || previous.zone.Base() != z.Base() {
+		previous = staticContent(z.Base())
 	}
 	c := &Content{zone: z, static: previous.static, steered: slices.Clone(previous.steered)}
 	digest := sha256.New()
 	digest.Write(c.static[:])
+	for _, owner := range z.Edited() {
+		digest.Write(staticAt(z, owner))
+		// The checksum of addresses that equal those of the file cancels out.
+		c.answers ^= addressChecksum(owner, addressesAt(z, owner)) ^ addressChecksum(owner, addressesAt(z.Base(), owner))
+	}
 	for i, name := range c.steered {
 		var a *policy.Answer
 		if r != nil {
@@ -55,10 +60,12 @@ func NewContent(z *zones.Zone, r *policy.Revision, previous *Content) (*Content,
 	return c, nil
 }
 
-// Digest returns a hash of all records and signatures, which does not depend on the serial.
+// Digest returns a hash of all records and signatures, also of those that an override hides. It does
+// not depend on the serial.
 func (c *Content) Digest() [32]byte { return c.digest }
 
-// Answers returns a checksum of the addresses of the steered names, without their signatures; 0 if there are none.
+// Answers returns a checksum of the addresses of the steered and the overridden names, without their
+// signatures; 0 if there are none.
 func (c *Content) Answers() uint64 { return c.answers }
 
 // staticContent returns a content whose steered names have no answers.
@@ -80,28 +87,52 @@ func staticContent(z *zones.Zone) *Content {
 // walkStatic calls f with each name in canonical order until f returns false. It omits the SOA
 // record, and the addresses and NSEC records of steered names. The arguments are valid during the call.
 func walkStatic(z *zones.Zone, f func(owner []byte, static records, steered bool) bool) {
-	const withoutNSEC = zones.FlagEmpty | zones.FlagBelowCut | zones.FlagBelowDNAME | zones.FlagSteered
 	var static records
-	signed, names := z.Signer() != nil, 0
+	names := 0
 	z.Walk(func(owner []byte, sets []zones.RRset, flags zones.NodeFlags) bool {
-		static = static[:0]
-		for _, set := range sets {
-			if set.Type == dns.TypeSOA {
-				continue
-			}
-			if static = static.add(owner, set); signed {
-				static = static.add(owner, z.Signatures(owner, set.Type))
-			}
-		}
-		if signed && flags&withoutNSEC == 0 {
-			nsec, signatures, _ := z.Covering(owner)
-			static = static.add(owner, nsec).add(owner, signatures)
-		}
+		static = static[:0].addStatic(z, owner, sets, flags)
 		if names++; names%namesPerSlice == 0 {
 			zones.Pause()
 		}
 		return f(owner, static, flags&zones.FlagSteered != 0)
 	})
+}
+
+// staticAt returns the records that walkStatic has for a name of the zone.
+func staticAt(z *zones.Zone, owner []byte) records {
+	sets, flags := z.RRsets(owner)
+	return records(nil).addStatic(z, owner, sets, flags)
+}
+
+// addStatic appends the RRsets of a name with their signatures and its NSEC record.
+func (r records) addStatic(z *zones.Zone, owner []byte, sets []zones.RRset, flags zones.NodeFlags) records {
+	const withoutNSEC = zones.FlagEmpty | zones.FlagBelowCut | zones.FlagBelowDNAME | zones.FlagSteered
+	signed := z.Signer() != nil
+	for _, set := range sets {
+		if set.Type == dns.TypeSOA {
+			continue
+		}
+		if r = r.add(owner, set); signed {
+			r = r.add(owner, z.Signatures(owner, set.Type))
+		}
+	}
+	if signed && flags&withoutNSEC == 0 {
+		nsec, signatures, _ := z.Covering(owner)
+		r = r.add(owner, nsec).add(owner, signatures)
+	}
+	return r
+}
+
+// addressesAt returns the A and AAAA records of a name that is not steered.
+func addressesAt(z *zones.Zone, owner []byte) records {
+	a, _ := z.RRset(owner, dns.TypeA)
+	aaaa, _ := z.RRset(owner, dns.TypeAAAA)
+	return records(nil).add(owner, a).add(owner, aaaa)
+}
+
+func addressChecksum(owner []byte, addresses records) uint64 {
+	sum := sha256.Sum256(slices.Concat(owner, addresses))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // names returns each name in canonical order with all its records but SOA. Both are valid until
@@ -171,8 +202,8 @@ func (n *steeredName) with(z *zones.Zone, a *policy.Answer) *steeredName {
 		ttl := min(a.FullNegTTL, z.NegativeTTL())
 		next.nsec = n.nsec.with(z, z.SteeredNSEC(n.owner, ttl, len(next.a.plain) > 0, len(next.aaaa.plain) > 0))
 	}
-	addresses := sha256.Sum256(slices.Concat(n.owner, next.a.plain, next.aaaa.plain))
-	next.digest, next.checksum = sha256.Sum256(next.records()), binary.BigEndian.Uint64(addresses[:])
+	next.digest = sha256.Sum256(next.records())
+	next.checksum = addressChecksum(n.owner, slices.Concat(next.a.plain, next.aaaa.plain))
 	return next
 }
 

@@ -3,6 +3,7 @@ package transfer
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -75,7 +76,7 @@ func (z secondaryZone) apply(t fataler, transfer []dns.RR) {
 	}
 }
 
-// TestIncrementalTransfers changes records, steered names, answers, keys and days. An IXFR from each
+// TestIncrementalTransfers changes records, steered names, answers, overrides, keys and days. An IXFR from each
 // version must lead to the newest one, and digests must be equal exactly for equal records.
 func TestIncrementalTransfers(t *testing.T) {
 	tier.Soak(t, 10*time.Second, tier.AlsoTest, tier.Seeded)
@@ -90,6 +91,7 @@ func TestIncrementalTransfers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var (
 			z           *zones.Zone
+			editor      zones.Editor
 			c           *Content
 			v           *version
 			secondaries []secondaryZone
@@ -108,15 +110,24 @@ func TestIncrementalTransfers(t *testing.T) {
 			for _, name := range steered {
 				r.Answers[name] = answerOf(choiceOf(some(t, "192.0.2.9", "192.0.2.1", "2001:db8::1")...))
 			}
-			c = must(NewContent(z, r, c))(t)
-			text := fmt.Sprint(parsed(t, nextVersion(nil, must(NewContent(z, r, nil))(t), 0).full))
+			r.Records = map[string]policy.Records{}
+			for _, label := range some(t, "z", "ns.sub", "www", "a.b") {
+				address := netip.MustParseAddr(rapid.SampledFrom([]string{"192.0.2.7", "2001:db8::7"}).Draw(t, "address"))
+				r.Records[label+"."+origin] = policy.Records{Addresses: []netip.Addr{address}, TTL: 9, Texts: some(t, "x", "y")}
+			}
+			edited := editor.Apply([]*zones.Zone{z}, r.Records)[0]
+			c = must(NewContent(edited, r, c))(t)
+			text := fmt.Sprint(parsed(t, nextVersion(nil, must(NewContent(edited, r, nil))(t), 0).full))
 			if other, seen := texts[c.Digest()]; seen && other != text {
 				t.Fatal("two contents have the same digest")
 			}
-			if other, seen := digests[text]; seen && other != c.Digest() {
-				t.Fatal("one content has two digests")
+			texts[c.Digest()] = text
+			if edited == z { // the digest also has the records of the file that an override hides
+				if other, seen := digests[text]; seen && other != c.Digest() {
+					t.Fatal("one content has two digests")
+				}
+				digests[text] = c.Digest()
 			}
-			texts[c.Digest()], digests[text] = text, c.Digest()
 
 			v = nextVersion(v, c, serial-2) // wraps around
 			newest := secondaryZone{}

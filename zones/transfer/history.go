@@ -72,7 +72,12 @@ func compare(from, to *Content) (deleted, added records) {
 			deleted, added = deleted.addMissing(before, after), added.addMissing(after, before)
 		}
 	}
-	if from.zone == to.zone {
+	if from.zone.Base() == to.zone.Base() {
+		edited := slices.Concat(from.zone.Edited(), to.zone.Edited())
+		slices.SortFunc(edited, zones.CompareNames)
+		for _, owner := range slices.CompactFunc(edited, bytes.Equal) {
+			change(staticAt(from.zone, owner), staticAt(to.zone, owner))
+		}
 		for i, name := range to.steered {
 			if name != from.steered[i] {
 				change(from.steered[i].records(), name.records())
