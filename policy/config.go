@@ -37,6 +37,8 @@ type Config struct {
 	Services []Service
 	Rules    []Rule // safety rules, in the order of the configuration file
 	Targets  map[TargetID]Target
+	// TextKeys has the keys of dns.updates that may change the TXT records of a canonical name.
+	TextKeys map[string][]string
 
 	// RejoinAfter is the longest time without serving after which a node starts without waiting
 	// for peers; 0 means 10 min.

@@ -122,11 +122,14 @@ func (e Entry) EntryKey() EntryKey { return EntryKey{e.Kind, e.Key} }
 type Override struct {
 	Site      SiteID        `json:"site,omitempty"`
 	Addresses []netip.Addr  `json:"addresses,omitempty"` // at most MaxAddresses per family
-	TTL       time.Duration `json:"ttl_ns,omitempty"`    // 0: the TTL of the service
+	TTL       time.Duration `json:"ttl_ns,omitempty"`    // 0: the TTL of the service, or PlainTTL
 	// KeepOther applies to addresses of a single family. The other family is answered as if there
 	// were no override, instead of with NODATA.
 	KeepOther bool `json:"keep_other,omitempty"`
 	Unlisted  bool `json:"unlisted,omitempty"` // allow addresses that belong to no endpoint of the service
+	// Plain is set by the node if the name belonged to no service when the order was given.
+	// Without it, an override has no effect once its service is removed.
+	Plain bool `json:"plain,omitzero"`
 }
 
 // Move changes the set of endpoints that a service is answered with: a failover or a return.

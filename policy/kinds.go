@@ -37,6 +37,7 @@ const (
 	KindCopyRequest Kind = "copy-request" // an order waits for a new copy; key: DATASET/SITE
 	KindAddresses   Kind = "addresses"    // the addresses of an endpoint with a host; key: see HostKey
 	KindSerial      Kind = "serial"       // the newest version of a zone with secondaries; key: the zone; rank: see serial.Version
+	KindText        Kind = "text"         // a TXT value of an update, or nothing; key: KEY/NAME/NODE/SLOT
 	KindSent        Kind = "sent"         // receivers were notified of an alarm; key: the alarm
 	KindRevoke      Kind = "revoke"       // a stolen key of a node; key: see Revocation
 	// KindAudit is a record of a node's audit chain; key: NODE/CHAIN/NUMBER. It does not affect
@@ -122,6 +123,7 @@ var kinds = []KindInfo{
 	{Kind: KindCopyRequest},
 	{Kind: KindAddresses, Decides: true},
 	{Kind: KindSerial, Merge: MergeHighest, AboutNodes: true}, // secondaries have it, even if it was written at a lost site
+	{Kind: KindText, Decides: true},
 	{Kind: KindSent},
 	{Kind: KindPromotion, Merge: MergeFirst, Writers: PlanNodes},
 	{Kind: KindRevoke, Merge: MergeFirst, AboutNodes: true},

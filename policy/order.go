@@ -69,8 +69,8 @@ type PreviewWait struct {
 // PreviewName has the answer of a name before and after an order.
 type PreviewName struct {
 	Name    string    `json:"name"`
-	Service ServiceID `json:"service"`
-	Before  string    `json:"before"` // for example "203.0.113.10 (city-a, up)"
+	Service ServiceID `json:"service"` // "" for a name of a zone file
+	Before  string    `json:"before"`  // for example "203.0.113.10 (city-a, up)"
 	After   string    `json:"after"`
 	Changed bool      `json:"changed"`
 	// BeforeByHost and AfterByHost name hosts instead of their changing addresses; "" if the answer has none.

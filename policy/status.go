@@ -320,8 +320,9 @@ type AckStatus struct {
 // Explanation has all reasons for the answer of a name to a client.
 type Explanation struct {
 	Name     string          `json:"name"`
-	Alias    string          `json:"alias,omitempty"` // name of the query, if it is a CNAME of Name
-	Service  ServiceID       `json:"service"`
+	Alias    string          `json:"alias,omitempty"`  // name of the query, if it is a CNAME of Name
+	Service  ServiceID       `json:"service"`          // "" for a name of a zone file
+	Zone     string          `json:"zone,omitzero"`    // of a name without a service
 	Client   string          `json:"client,omitempty"` // from the query
 	Group    SiteID          `json:"group,omitempty"`  // the client's group; "" if it has none
 	Now      time.Time       `json:"now"`

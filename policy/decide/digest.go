@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
+	"maps"
+	"slices"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -32,6 +34,26 @@ func digestGroups(groups []policy.Group) []byte {
 		h.number(uint64(len(g.Prefixes)))
 		for _, p := range g.Prefixes {
 			h.text(p.String())
+		}
+	}
+	return h.Sum(nil)
+}
+
+// digestRecords returns the digest of the records of entries, or nil if there are none.
+func digestRecords(records map[string]policy.Records) []byte {
+	if len(records) == 0 {
+		return nil
+	}
+	h := digester{sha256.New()}
+	for _, name := range slices.Sorted(maps.Keys(records)) {
+		r := records[name]
+		h.text(name)
+		h.members([]policy.Member{{Addrs: r.Addresses}})
+		h.flag(r.KeepOther)
+		h.number(uint64(r.TTL))
+		h.number(uint64(len(r.Texts)))
+		for _, text := range r.Texts {
+			h.text(text)
 		}
 	}
 	return h.Sum(nil)

@@ -78,6 +78,7 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 		case policy.KindCopy:
 			st.touchCopy(e.Key)
 			continue
+		case policy.KindText: // it concerns no service
 		case policy.KindOverrideEnd:
 			st.touchAll()
 		case policy.KindRoles:

@@ -28,8 +28,11 @@ func (st *step) endExpiredOverrides() bool {
 		}
 		delete(st.endingOverrides, v.Stamp)
 		why := "the answer without it is healthy"
-		if !v.inEffect() {
+		switch {
+		case !v.inEffect():
 			why = "it had no effect"
+		case v.plain != "":
+			why = "the zone file applies again; nothing checks its addresses"
 		}
 		st.writeEntry(policy.KindOverrideEnd, v.Stamp.String(), policy.OverrideEnd{Override: v.Key})
 		st.logChange("override", v.Key, "expired", "ended", why)
@@ -69,6 +72,8 @@ func (s *State) overrideProblem(v *override, now time.Time) string {
 	switch {
 	case v.unmatched != "":
 		return v.unmatched
+	case v.plain != "" && s.plainProblem(v.plain) != "":
+		return s.plainProblem(v.plain)
 	case v.suspended != "":
 		return ""
 	case s.expired(v.Entry, now) && !s.quorum:

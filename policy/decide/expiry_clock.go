@@ -50,7 +50,8 @@ func (st *step) setClock(v policy.ClockVerdict) {
 	c.doubt, c.agreed = v.Doubt, later(c.agreed, v.Agreed)
 	drainEnds := slices.ContainsFunc(st.orders.drains, func(d *order) bool { return st.expired(d.Entry, st.now) })
 	blockEnds := slices.ContainsFunc(st.orders.blocks, func(e policy.Entry) bool { return st.expired(e, st.now) })
-	if changed || drainEnds || blockEnds {
+	textEnds := slices.ContainsFunc(st.orders.texts, func(t text) bool { return st.expired(t.entry, st.now) })
+	if changed || drainEnds || blockEnds || textEnds {
 		st.ordersChanged = true
 		st.touchAll()
 	}

@@ -16,8 +16,11 @@ import (
 func (s *State) Explain(q policy.Query, now time.Time) (policy.Explanation, error) {
 	name := canonical(q.Name)
 	ref, ok := s.ix.nameOf[name]
+	if s.isPlain(policy.NameScope(name)) {
+		return s.explainPlain(name, now), nil
+	}
 	if !ok {
-		return policy.Explanation{}, s.unknownSteeredName(name)
+		return policy.Explanation{}, s.withoutAddresses(name)
 	}
 	in := &s.ix.services[ref.svc]
 	a := s.svcs[ref.svc].answers[ref.name]

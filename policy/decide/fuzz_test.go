@@ -38,6 +38,8 @@ func ofEveryKind(now time.Time) []policy.Entry {
 		{Kind: policy.KindMove, Key: moveKey(&move), Rank: 2, Value: encodeValue(move)},
 		{Kind: policy.KindMove, Key: moveKey(&inside), Rank: 2, Value: encodeValue(inside)},
 		{Kind: policy.KindOverrideEnd, Key: epoch.String(), Value: encodeValue(policy.OverrideEnd{Override: "service/s0000"})},
+		{Kind: policy.KindOverride, Key: "name/vpn.example.", Value: []byte(`{"addresses":["192.0.2.9"],"plain":true}`)},
+		{Kind: policy.KindText, Key: "a/t.example./other/0", Expires: now.Add(time.Hour), Value: encodeValue(policy.Text{Key: "a", Name: "t.example."})},
 		{Kind: policy.KindSent, Key: "margin", Value: encodeValue(policy.Sent{Since: now, Cleared: true})},
 		{Kind: policy.KindAudit, Key: "other/7c1f/1", Value: []byte("\x01\x00")},
 		{Kind: "of-tomorrow", Key: "service/s0000", Value: []byte(`{"weight":7}`)},

@@ -202,7 +202,7 @@ func (s *State) endOrder(e *policy.Entry, missing, none, others string) error {
 func (s *State) nodeWarnings() []string {
 	var list []string
 	if s.peerWait != nil {
-		list = append(list, fmt.Sprintf("node %s waits for peers (%s): the order is stored, but not applied until the wait ends", s.ix.cfg.Self, s.WaitingForPeers()))
+		list = append(list, fmt.Sprintf("node %s waits for peers (%s): the order is stored, but steered names get no answers until the wait ends", s.ix.cfg.Self, s.WaitingForPeers()))
 	}
 	if d := s.expiry.doubt; d == policy.ClockDiffers || d == policy.ClockJumped {
 		list = append(list, fmt.Sprintf("the clock of node %s may be wrong: an order with an expiry may end at another time", s.ix.cfg.Self))

@@ -32,6 +32,7 @@ func (overrideKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	}
 	v := *cmp.Or(o.Override, &policy.Override{})
 	v.Addresses = slices.Clone(v.Addresses)
+	v.Plain = false
 	switch {
 	case err != nil:
 		return err
@@ -43,6 +44,8 @@ func (overrideKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 		return fmt.Errorf("found a TTL of %v, expected 1s to %s", v.TTL, words.Exact(maxTTL))
 	case v.TTL%time.Second != 0:
 		return fmt.Errorf("found a TTL of %v, expected whole seconds", v.TTL)
+	case s.isPlain(scope):
+		err = s.checkPlain(scope.Name, &v)
 	case v.Site != "" && (v.KeepOther || v.Unlisted):
 		return errors.New("the options keep-other and unlisted apply only to addresses, not to a site")
 	case v.Site != "":
@@ -64,12 +67,19 @@ func (overrideKind) read(s *State, o *orders, e policy.Entry) {
 	}
 	ov := &override{order: order{Entry: e}, Override: v, site: -1}
 	scope := policy.ParseScope(e.Key)
-	if ov.nameRef, ok = s.ix.resolve(scope); !ok {
+	ref, configured := s.ix.resolve(scope)
+	site, hasSite := s.ix.siteOf[v.Site]
+	ov.nameRef = ref
+	switch {
+	case !configured && v.Plain && v.Site == "" && scope.Type == policy.ScopeName:
+		ov.nameRef, ov.plain = nameRef{-1, -1}, scope.Name
+	case !configured:
 		ov.unmatched = scope.Join(" ") + " is not configured"
-	} else if v.Site != "" {
-		if ov.site, ok = s.ix.siteOf[v.Site]; !ok {
-			ov.site, ov.unmatched = -1, "site "+string(v.Site)+" is not configured"
-		}
+	case v.Site == "":
+	case hasSite:
+		ov.site = site
+	default:
+		ov.unmatched = "site " + string(v.Site) + " is not configured"
 	}
 	o.overrides = append(o.overrides, ov)
 	o.wakeAtExpiry(s.now, e)
@@ -99,6 +109,10 @@ func (overrideKind) describe(before, after *State, e policy.Entry, p *policy.Pre
 	if old, ok := before.standing(e.EntryKey()); ok {
 		p.Replaced = append(p.Replaced, old)
 	}
+	if scope := policy.ParseScope(e.Key); before.isPlain(scope) {
+		before.describePlain(after, scope.Name, p)
+		return
+	}
 	p.Warnings = append(p.Warnings, before.datasetWarnings(after)...)
 	v := after.overrideOf(e)
 	if v == nil {
@@ -127,7 +141,8 @@ func (overrideKind) choice(e policy.Entry) string {
 	return cmp.Or(words.Prefix("site ", string(v.Site)), fmt.Sprintf("addresses %v", v.Addresses))
 }
 
-// overriddenService returns the service in the scope of an override, or -1 for all services.
+// overriddenService returns the service in the scope of an override, or -1 for all services and
+// for a plain name.
 func (s *State) overriddenService(scope policy.Scope) (int, error) {
 	switch scope.Type {
 	case policy.ScopeAll:
@@ -138,7 +153,10 @@ func (s *State) overriddenService(scope policy.Scope) (int, error) {
 		if ref, ok := s.ix.nameOf[scope.Name]; ok {
 			return ref.svc, nil
 		}
-		return 0, s.unknownSteeredName(scope.Name)
+		if s.isPlain(scope) {
+			return -1, nil
+		}
+		return 0, s.withoutAddresses(scope.Name)
 	}
 	return 0, fmt.Errorf("override of %q: expected name/NAME, service/SERVICE or all", scope)
 }

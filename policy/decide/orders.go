@@ -14,24 +14,27 @@ import (
 // orders has the operator orders in force at a moment. It is immutable and is replaced when an
 // order arrives or expires.
 type orders struct {
-	overrides    []*override           // in force, suspended or without effect; by stamp
-	overrideOn   map[nameRef]*override // the overrides in effect, by their scope
-	drains       []*order              // in force or suspended; by stamp
-	lost         map[policy.SiteID]*order
-	drained      map[policy.Scope]*order     // the drains in force
-	undrained    map[policy.Scope]time.Time  // end of the last drain
-	drainStart   map[policy.Scope]time.Time  // start of the present or the last drain
-	readmitted   map[policy.SiteID]time.Time // end of the last loss
-	endingDrains map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
-	freedByDrain map[string][]string         // these endpoints, as text, by the key of the drain
-	metros       map[policy.ServiceID]epoch
-	returns      map[policy.ServiceID]returnOrder
-	gates        map[string]bool             // true if open
-	runs         map[policy.ServiceID]string // runs of plans that lower the TTL of a service
-	roles        map[string]policy.Roles     // by database
-	blocks       []policy.Entry              // by key
-	suspended    []*order
-	nextChange   time.Time // next expiry, or notice of an expiry; zero if there is none
+	overrides     []*override           // in force, suspended or without effect; by stamp
+	overrideOn    map[nameRef]*override // the overrides in effect, by their scope
+	drains        []*order              // in force or suspended; by stamp
+	lost          map[policy.SiteID]*order
+	drained       map[policy.Scope]*order     // the drains in force
+	undrained     map[policy.Scope]time.Time  // end of the last drain
+	drainStart    map[policy.Scope]time.Time  // start of the present or the last drain
+	readmitted    map[policy.SiteID]time.Time // end of the last loss
+	endingDrains  map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
+	freedByDrain  map[string][]string         // these endpoints, as text, by the key of the drain
+	metros        map[policy.ServiceID]epoch
+	returns       map[policy.ServiceID]returnOrder
+	gates         map[string]bool             // true if open
+	runs          map[policy.ServiceID]string // runs of plans that lower the TTL of a service
+	roles         map[string]policy.Roles     // by database
+	blocks        []policy.Entry              // by key
+	suspended     []*order
+	texts         []text                    // the newest first
+	records       map[string]policy.Records // of plain names and of texts; nil if there are none
+	recordsDigest []byte
+	nextChange    time.Time // next expiry, or notice of an expiry; zero if there is none
 }
 
 // order is an operator order, with the reason if it is suspended.
@@ -45,6 +48,8 @@ type override struct {
 	policy.Override
 	nameRef     // svc is -1 if it is for all services, and name is -1 if it is for all names
 	site    int // -1 if it names addresses
+	// plain is its name if that belongs to no service, otherwise "". nameRef has no meaning then.
+	plain string
 	// unmatched is the reason why an override matches no configured object, or "". It stays stored
 	// and applies again when the object is back in the configuration.
 	unmatched string
@@ -115,7 +120,7 @@ func (s *State) readOrders() *orders {
 	slices.SortFunc(o.drains, func(a, b *order) int { return byStamp(a.Entry, b.Entry) })
 	s.suspendConflicting(o)
 	for _, v := range o.overrides {
-		if v.inEffect() {
+		if v.inEffect() && v.plain == "" {
 			o.overrideOn[v.nameRef] = v
 		}
 	}
@@ -125,16 +130,21 @@ func (s *State) readOrders() *orders {
 		}
 	}
 	s.findEndingDrains(o)
+	o.records = s.collectRecords(o)
+	o.recordsDigest = digestRecords(o.records)
 	return o
 }
 
-// readOrder adds an order, the effect of a run or the roles of a database to o. It ignores all other entries.
+// readOrder adds an order, the effect of a run, the roles of a database or a TXT value to o. It ignores
+// all other entries.
 func (s *State) readOrder(o *orders, e policy.Entry) {
 	switch kind, isOrder := orderKinds[e.Kind]; {
 	case isOrder:
 		kind.read(s, o, e)
 	case e.Kind == policy.KindRoles:
 		o.readRoles(e)
+	case e.Kind == policy.KindText:
+		s.readText(o, e)
 	case e.Kind == policy.KindRun:
 		for _, id := range loweredServices(e) {
 			o.runs[id] = e.Key
@@ -181,7 +191,10 @@ func (s *State) overrideFor(svc, name int, below *override) *override {
 // servicesInScope returns the services that the key of an override names, with their indexes.
 func (s *State) servicesInScope(v *override) iter.Seq2[int, *serviceInfo] {
 	first, end := 0, len(s.ix.services)
-	if v.svc >= 0 {
+	switch {
+	case v.plain != "":
+		end = 0
+	case v.svc >= 0:
 		first, end = v.svc, min(v.svc+1, end)
 	}
 	return func(yield func(int, *serviceInfo) bool) {

@@ -2,14 +2,15 @@ package decide
 
 import (
 	"crypto/sha256"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
 
-// publish creates a revision if an answer or a VIP changed, or if force is set and the client groups
-// changed.
+// publish creates a revision if an answer, a record or a VIP changed, or if force is set and the
+// client groups changed.
 func (st *step) publish(force bool) {
 	vips, otherVIPs := st.nextVIPs(force)
 	groups := st.ix.groups
@@ -17,18 +18,21 @@ func (st *step) publish(force bool) {
 		force = false
 		groups = st.rev.Groups
 	}
-	if len(st.changedNames)+len(st.removedNames) == 0 && !force && !otherVIPs && st.rev != nil {
+	records := st.orders.records
+	otherRecords := st.ordersChanged && st.rev != nil && !maps.EqualFunc(records, st.rev.Records, policy.Records.Equal)
+	needed := force || otherVIPs || otherRecords || st.rev == nil
+	if len(st.changedNames)+len(st.removedNames) == 0 && !needed {
 		return
 	}
 	slices.Sort(st.changedNames)
 	st.changedNames = slices.Compact(st.changedNames) // a service can be evaluated twice
-	digest := sha256.Sum256(slices.Concat(st.answersDigest[:], digestGroups(groups)))
+	digest := sha256.Sum256(slices.Concat(st.answersDigest[:], digestGroups(groups), st.orders.recordsDigest))
 	if st.rev != nil {
 		st.changedNames = slices.DeleteFunc(st.changedNames, func(name string) bool {
 			ref := st.ix.nameOf[name]
 			return st.svcs[ref.svc].answers[ref.name] == st.rev.Answers[name]
 		})
-		if len(st.changedNames)+len(st.removedNames) == 0 && !force && !otherVIPs && digest == st.rev.Digest {
+		if len(st.changedNames)+len(st.removedNames) == 0 && !needed && digest == st.rev.Digest {
 			return
 		}
 	}
@@ -42,6 +46,7 @@ func (st *step) publish(force bool) {
 	}
 	rev := st.rev.Next(changed)
 	rev.Made, rev.Groups, rev.Digest, rev.VIPs = st.now, groups, digest, vips
+	rev.Records = records
 	st.rev, st.fx.Revision = rev, rev
 }
 

@@ -328,6 +328,9 @@ func (s *State) overrideStatus(v *override, now time.Time) policy.OverrideStatus
 	if !v.inEffect() {
 		return st
 	}
+	if v.plain != "" && s.plainProblem(v.plain) == "" {
+		st.Names = append(st.Names, v.plain)
+	}
 	for svc, in := range s.servicesInScope(v) {
 		for n, name := range in.Names {
 			if s.overrideFor(svc, n, nil) == v {

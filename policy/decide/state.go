@@ -62,6 +62,7 @@ type State struct {
 	// Status and notifications.
 	conflicts   map[policy.EntryKey][]conflict // orders that lost against a later order, since the start
 	zonesDigest [8]byte                        // of the zones that this node serves
+	findPlain   func(string) policy.PlainName  // in these zones; nil if there are none
 	notifier    NotifierStatus
 }
 
@@ -146,7 +147,7 @@ func Step(s *State, e Event, now time.Time) Effects {
 		st.reconfigure(e.Config)
 		force = true
 	case ZonesLoaded:
-		st.zonesDigest, st.peersChanged = e.Digest, true
+		st.zonesDigest, st.findPlain, st.peersChanged = e.Digest, e.Find, true
 	case Merged:
 		st.applyEntries(e, false)
 	case VotesReceived:

@@ -42,8 +42,12 @@ type (
 	Routed []netip.Addr
 	// Stopping reports that this node is about to withdraw its routes and to stop, see State.Handover.
 	Stopping struct{}
-	// ZonesLoaded has the digest of the zones that this node now serves.
-	ZonesLoaded struct{ Digest [8]byte }
+	// ZonesLoaded describes the zones that this node now serves.
+	ZonesLoaded struct {
+		Digest [8]byte
+		// Find looks up a canonical name in their files, which never change. It is nil without zones.
+		Find func(name string) policy.PlainName
+	}
 
 	// Merged has entries of other nodes that are already stored.
 	Merged []policy.Entry
