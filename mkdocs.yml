@@ -25,7 +25,7 @@ nav:
       - by-hand.md
   - Guides:
       - Run a cluster: [install.md, doctor.md, cluster.md, upgrade.md, sandbox.md]
-      - Steer traffic: [delegation.md, internet.md, public-domain.md, move-signed-domain.md, secondaries.md, dnssec.md, bgp.md]
+      - Steer traffic: [delegation.md, internet.md, public-domain.md, move-signed-domain.md, secondaries.md, dnssec.md, certificates.md, bgp.md]
       - Protect a database: [databases.md, failover.md, connecting.md, compare.md]
       - Protect files, and keep backups: [replication.md, recovery.md, locked-copies.md]
       - machines.md

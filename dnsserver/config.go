@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/transfer"
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 // Config holds the settings of the server. The zero value of every field is usable.
@@ -30,6 +31,7 @@ type Config struct {
 	RateLimit RateLimit
 
 	Primary *transfer.Primary // answers transfers and checks TSIG; nil: both are refused
+	Updates *update.Handler   // nil: updates are not implemented
 }
 
 // TCPConfig limits the resources of TCP clients.
@@ -42,7 +44,7 @@ type TCPConfig struct {
 // Data is the source of all answers: a decision and the zones below it.
 type Data struct {
 	Revision *policy.Revision // nil: every steered name answers SERVFAIL
-	Zones    []*zones.Zone    // with the steered names put in by WithNames
+	Zones    []*zones.Zone    // with the steered names put in by WithNames, and perhaps from a zones.Editor
 	Failed   []string         // zones (canonical names) that answer SERVFAIL to everything
 	// Serials replace the serials of the zones' files, by canonical name. A new serial compiles nothing.
 	Serials map[string]uint32

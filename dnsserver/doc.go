@@ -8,5 +8,5 @@
 // an answer with the DO bit gets its SOA and NSEC records appended (proof.go).
 //
 // For UDP there is one thread with its own SO_REUSEPORT socket for each listener and core, for TCP one
-// goroutine for each connection. Run returns once all of them have ended.
+// goroutine for each connection. An update over UDP gets a goroutine too. Run returns once all of them have ended.
 package dnsserver

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 // responder answers packets sequentially. Each UDP thread and each TCP worker has its own
@@ -24,6 +26,8 @@ type responder struct {
 	run  uint64
 
 	proof proof // empty between answers
+
+	later *update.Request // an update over UDP that respond has not answered; nil if there is none
 }
 
 // question is a packet as the fast path understands it.

@@ -7,6 +7,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/zones/transfer"
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 // settings are the parts of the configuration that affect answers.
@@ -18,13 +19,14 @@ type settings struct {
 	serverID string // "": refused
 	trusted  []netip.Prefix
 	limiter  *limiter          // nil: no rate limit
-	primary  *transfer.Primary // nil: no secondaries
+	primary  *transfer.Primary // nil: no secondaries and no updates
+	updates  *update.Handler   // nil: no updates
 }
 
 func newSettings(c Config, l *limiter) *settings {
 	s := &settings{
 		udpSize: int(c.EDNSSize), nsid: c.NSID, version: c.Version, serverID: c.ServerID, trusted: c.ECSTrusted, limiter: l,
-		primary: c.Primary,
+		primary: c.Primary, updates: c.Updates,
 	}
 	if c.HideVersion {
 		s.version = ""

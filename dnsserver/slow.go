@@ -23,6 +23,9 @@ func (s *slowPath) respond(r *responder, v *view, buf []byte, n int) int {
 	q := &r.q
 	q.edns, q.do, q.qtype, q.end = false, false, 0, headerLen
 	s.opt = ednsQuery{}
+	if isUpdate(buf) && v.set.updates != nil {
+		return s.update(r, v, buf, n)
+	}
 	if buf[2]&opcodeMask != 0 {
 		return s.refuse(r, buf, dns.RcodeNotImplemented)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"strconv"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -156,6 +157,8 @@ type udpThread struct {
 	batches uint
 	dirty   int  // headers that are to be made ready for receiving
 	warmed  byte // prevents the compiler from removing the reads of warm
+
+	updates sync.WaitGroup // goroutines that answer through fd
 }
 
 func newUDPThread(s *Server, g *udpGroup, fd, laneNumber int, wildcard bool) *udpThread {
@@ -180,6 +183,7 @@ func (t *udpThread) run() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer unix.Close(t.fd)
+	defer t.updates.Wait()
 	for !t.group.ending.Load() {
 		if n := t.receive(unix.MSG_WAITFORONE); n > 0 {
 			t.answer(n)
@@ -284,6 +288,9 @@ func (t *udpThread) respond(v *view, n int) {
 		buf := t.packet(i)
 		length := t.r.respond(v, buf, int(t.headers[i].len), &t.from[i])
 		t.vectors[i].SetLen(length)
+		if length == 0 && t.r.later != nil {
+			t.answerLater(i)
+		}
 		if p := &t.pending[count]; l != nil && length > 0 && l.classify(p, v, &t.r.q, buf[:length]) {
 			p.index = i
 			count++

@@ -16,6 +16,7 @@ func (r *settingsReader) dns(n *yamlNode) {
 		optional("listen", r.listen(&c.Listen, 53)),
 		optional("secondaries", r.dnsSecondaries),
 		optional("zones", r.zonesList),
+		optional("updates", r.dnsUpdates),
 		optional("resolvers", distinct(r.decoder, &r.s.Hosts.Resolver.Servers, "addresses of resolvers", true, func(dst *netip.AddrPort) decodeFunc { return r.addrPort(dst, 53) })),
 		optional("edns_size", integer(r.decoder, &c.EDNSSize, 512, 4096)),
 		optional("tcp", r.dnsTCP),

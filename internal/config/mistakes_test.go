@@ -12,7 +12,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-var update = flag.Bool("update", false, "write what was found into the golden files")
+var rewrite = flag.Bool("update", false, "write what was found into the golden files")
 
 // TestMistakes loads every top-level file of each archive, and compares the messages with the last
 // file of the archive, "want".
@@ -32,7 +32,7 @@ func TestMistakes(t *testing.T) {
 				cases, want = cases[:len(cases)-1], string(last.Data)
 			}
 			got := messages(t, cases)
-			if *update {
+			if *rewrite {
 				archive.Files = append(cases, txtar.File{Name: "want", Data: []byte(got)})
 				if err := os.WriteFile(path, txtar.Format(archive), 0o644); err != nil {
 					t.Fatal(err)

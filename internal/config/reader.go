@@ -107,6 +107,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.setSocket(root)
 	r.setDNSDefaults(root)
 	r.setTransfer()
+	r.setUpdates(root)
 	r.setReplication(root)
 	r.validateNeededDatasets()
 	r.setPlans(root)

@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/transfer"
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 // DefaultDataDir is the default directory for the state of a node.
@@ -72,6 +73,7 @@ type Settings struct {
 	Zones []zones.Spec // with absolute file names
 
 	Transfer transfer.Config // see Secondaries for the keys that were missing at the start
+	Updates  update.Config   // see UpdateKeys for the same
 
 	// NodeGuessed reports that Node is only the first of Nodes: see Options.AnyNode.
 	NodeGuessed bool
@@ -91,6 +93,7 @@ type Settings struct {
 
 	digest        [32]byte
 	steeredNames  map[string]steeredName // by name
+	textNames     map[string]position    // of the names in dns.updates
 	zonePositions map[string]position    // of the names of Zones
 	fileNames     map[string]position    // positions of file names, by key
 	missingURLs   []urlFile              // files of receivers that could not be used

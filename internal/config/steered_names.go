@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/miekg/dns"
 
@@ -46,7 +45,7 @@ func closestZone(zones map[string]bool, name string) (zone string, ok bool) {
 // CheckZones compares the steered names with the loaded zones. It rejects a name with a CNAME
 // record, a name below a delegation, and a name whose HTTPS or SVCB records have address hints:
 // clients would use these instead of the steered addresses. It also rejects a signed zone whose records
-// for a configured zone below it are missing or wrong.
+// for a configured zone below it are missing or wrong, and a name of dns.updates that can't have TXT records.
 //
 // The error has the type policy.Problems, with the position of each name. Zones that are not in
 // loaded, because they failed to load, are not checked.
@@ -58,6 +57,8 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 		}
 	}
 	errs, warns := s.checkSigning(byName)
+	textErrs, textWarns := s.checkTextNames(byName)
+	errs, warns = append(errs, textErrs...), append(warns, textWarns...)
 	for zone, names := range s.SteeredNames() {
 		z := byName[zone]
 		if z == nil {
@@ -89,7 +90,7 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
 	var faults []policy.Fault
 	for _, name := range names {
-		if typ := typeWithAddressHint(z, name); typ != "" {
+		if typ := z.TypeWithAddressHint(name); typ != "" {
 			faults = append(faults, policy.Fault{
 				Title:  fmt.Sprintf("%s is steered, but its %s record in the zone %s has address hints, which clients would use instead", name, typ, z.Name()),
 				Detail: "remove ipv4hint and ipv6hint",
@@ -97,41 +98,4 @@ func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
 		}
 	}
 	return faults
-}
-
-// typeWithAddressHint returns the type of a record at name that has address hints, or "" if there
-// is none.
-func typeWithAddressHint(z *zones.Zone, name string) string {
-	owner, err := zones.NameToWire(name)
-	if err != nil {
-		return ""
-	}
-	for _, typ := range []uint16{dns.TypeHTTPS, dns.TypeSVCB} {
-		set, ok := z.RRset(owner, typ)
-		if ok && slices.ContainsFunc(slices.Collect(set.All()), hasAddressHint) {
-			return dns.TypeToString[typ]
-		}
-	}
-	return ""
-}
-
-// hasAddressHint reports whether the data of an SVCB record has the parameter ipv4hint or ipv6hint.
-// The data has a priority, an uncompressed name and the parameters (RFC 9460, section 2.2).
-func hasAddressHint(rdata []byte) bool {
-	if len(rdata) < 3 {
-		return false
-	}
-	rest := rdata[2:]
-	for len(rest) > 0 && rest[0] != 0 {
-		rest = rest[min(len(rest), 1+int(rest[0])):]
-	}
-	for rest = rest[min(len(rest), 1):]; len(rest) >= 4; {
-		key := dns.SVCBKey(uint16(rest[0])<<8 | uint16(rest[1]))
-		if slices.Contains([]dns.SVCBKey{dns.SVCB_IPV4HINT, dns.SVCB_IPV6HINT}, key) {
-			return true
-		}
-		size := 4 + int(rest[2])<<8 + int(rest[3])
-		rest = rest[min(len(rest), size):]
-	}
-	return false
 }

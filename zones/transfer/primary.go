@@ -18,12 +18,13 @@ type Primary struct {
 	running chan struct{} // a semaphore of transfers
 	wake    chan struct{} // tells Run about new elements of starting
 
-	mu       sync.Mutex // guards the fields below and the zones; never held during long work
-	zones    map[string]*zone
-	keys     []*Key
-	listen   []netip.AddrPort
-	starting []target
-	logged   time.Time // when a request of an unlisted address was last logged
+	mu        sync.Mutex // guards the fields below and the zones; never held during long work
+	zones     map[string]*zone
+	keys      []*Key // of secondaries
+	queryKeys []*Key
+	listen    []netip.AddrPort
+	starting  []target
+	logged    time.Time // when a request of an unlisted address was last logged
 }
 
 // zone is the state of a zone with secondaries.
@@ -62,6 +63,14 @@ func (p *Primary) Reconfigure(cfg Config) {
 			}
 		}
 	}
+}
+
+// SetQueryKeys changes the keys that may sign queries, and grant no transfer. Clients sign the SOA
+// queries before an update with its key.
+func (p *Primary) SetQueryKeys(keys []*Key) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queryKeys = keys
 }
 
 // Offer makes a content available for transfers under a serial. Its cost grows with the changes

@@ -30,7 +30,7 @@ type Request struct {
 	query   *dns.Msg
 	zone    string
 	from    netip.Addr
-	signer  *tsigSigner // nil if the query is not signed
+	signer  *Signer // nil if the query is not signed
 }
 
 // Read checks the signature of a query, if it has one. query is the packet in parsed form, with
@@ -42,9 +42,9 @@ func (p *Primary) Read(packet []byte, query *dns.Msg, from netip.Addr) (r *Reque
 		return r, dns.RcodeSuccess
 	}
 	p.mu.Lock()
-	keys := p.keys
+	keys := slices.Concat(p.keys, p.queryKeys)
 	p.mu.Unlock()
-	r.signer = verifyTSIG(packet, tsig, keys)
+	r.signer = VerifyTSIG(packet, tsig, keys)
 	switch r.signer.fault {
 	case dns.RcodeBadKey:
 		if r.denial() == KeyUnread {
@@ -81,7 +81,7 @@ func (r *Request) Sign(msg []byte) []byte {
 	if r.signer == nil {
 		return msg
 	}
-	return r.signer.sign(msg)
+	return r.signer.Sign(msg)
 }
 
 // denial returns the reason why the client may not transfer the zone, or "".

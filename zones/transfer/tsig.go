@@ -18,8 +18,8 @@ import (
 // fudge is the accepted difference between clocks, in seconds (RFC 8945 §10).
 const fudge = 300
 
-// tsigSigner signs the messages of one answer. It works on their wire form, which miekg/dns can't.
-type tsigSigner struct {
+// Signer signs the messages of one answer. It works on their wire form, which miekg/dns can't.
+type Signer struct {
 	request         *dns.TSIG
 	name, algorithm []byte    // in canonical wire form
 	key             *Key      // nil if no key has made the request's signature
@@ -29,9 +29,9 @@ type tsigSigner struct {
 	continued       bool      // a message has been signed
 }
 
-// verifyTSIG checks a signed packet (RFC 8945 §5.2). Several keys may have the same name.
-func verifyTSIG(packet []byte, request *dns.TSIG, keys []*Key) *tsigSigner {
-	s := &tsigSigner{request: request, name: wireName(request.Hdr.Name), algorithm: wireName(request.Algorithm), fault: dns.RcodeBadKey}
+// VerifyTSIG checks a signed packet (RFC 8945 §5.2). Several keys may have the same name.
+func VerifyTSIG(packet []byte, request *dns.TSIG, keys []*Key) *Signer {
+	s := &Signer{request: request, name: wireName(request.Hdr.Name), algorithm: wireName(request.Algorithm), fault: dns.RcodeBadKey}
 	name, algorithm := dns.CanonicalName(request.Hdr.Name), dns.CanonicalName(request.Algorithm)
 	for _, key := range keys {
 		if key.Name != name || key.Algorithm != algorithm {
@@ -54,6 +54,12 @@ func verifyTSIG(packet []byte, request *dns.TSIG, keys []*Key) *tsigSigner {
 	return s
 }
 
+// Key returns the key that has made the signature of the request, or nil if none has.
+func (s *Signer) Key() *Key { return s.key }
+
+// Fault returns 0 if the request is valid, otherwise BADKEY, BADSIG or BADTIME (RFC 8945 §5.2).
+func (s *Signer) Fault() uint16 { return s.fault }
+
 // wireName returns a name of a received packet in canonical wire form.
 func wireName(name string) []byte {
 	wire, err := zones.NameToWire(name)
@@ -63,14 +69,14 @@ func wireName(name string) []byte {
 	return wire
 }
 
-// size returns the most octets that sign appends.
-func (s *tsigSigner) size() int {
+// size returns the most octets that Sign appends.
+func (s *Signer) size() int {
 	const fixed = 10 + 16 + 6 // header, fields of fixed length, the time of BADTIME
 	return len(s.name) + len(s.algorithm) + fixed + len(s.prior)
 }
 
-// sign appends a TSIG record to a message (RFC 8945 §5.3). After BADKEY and BADSIG it has no MAC.
-func (s *tsigSigner) sign(msg []byte) []byte {
+// Sign appends a TSIG record to a message (RFC 8945 §5.3). After BADKEY and BADSIG it has no MAC.
+func (s *Signer) Sign(msg []byte) []byte {
 	signed := uint64(time.Now().Unix())
 	var other []byte
 	if s.fault == dns.RcodeBadTime { // RFC 8945 §5.2.3: the client can verify only its own time

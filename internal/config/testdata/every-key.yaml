@@ -32,6 +32,7 @@ dns:
   listen: ["127.0.0.1:53"]
   zones: [{name: shop.example., file: shop.zone, dnssec: {keys: [keys/Kshop.example.+013+29733]}, secondaries: [provider]}]
   secondaries: {provider: {addresses: [198.51.100.53], allow: [198.51.100.0/28], tsig_file: provider.key}}
+  updates: {certbot: {tsig_file: certbot.key, txt: [_acme-challenge.shop.example.]}}
   edns_size: 1400
   resolvers: [10.1.0.53, "10.2.0.53:5353"]
   tcp: {max_connections: 100, max_per_source: 10, idle: 5s}
