@@ -54,9 +54,12 @@ func (p *page) explanation(e policy.Explanation) {
 	if e.Alias != "" {
 		t.add(cs(dim, "alias"), cf("%s is a CNAME of this name", e.Alias))
 	}
-	if e.Follows != nil {
+	switch {
+	case e.Service == "":
+		t.add(cs(dim, "zone"), c(cmp.Or(e.Zone, "none")))
+	case e.Follows != nil:
 		t.add(cs(dim, "service"), cf("%s, %s", e.Service, e.Follows))
-	} else {
+	default:
 		t.add(cs(dim, "service"), cf("%s, %s, active metro %s", e.Service, e.Steer, e.Metro))
 	}
 	if e.Client != "" {
@@ -110,6 +113,9 @@ func (p *page) routes(list []policy.NodeRoute) {
 
 // endpoints lists every endpoint with the check results and votes that decide its health.
 func (p *page) endpoints(e policy.Explanation) {
+	if e.Service == "" {
+		return
+	}
 	p.heading("ENDPOINTS")
 	for _, ep := range e.Endpoints {
 		eligible := cs(green, "eligible")

@@ -19,7 +19,10 @@ func (a *app) overrideCmd() *cobra.Command {
 		Long: `An override sets the answer by hand: to a site, whose endpoints are still chosen
 by their health, or to fixed addresses. It is saved before it is acknowledged,
 survives restarts, and lasts until it is cleared or its time limit (--for) ends.
-The most specific override wins: name, then service, then all.`,
+The most specific override wins: name, then service, then all.
+
+A name without a service can be overridden too, if its zone file has A or AAAA
+records for it. That needs the role approve, and --all does not include it.`,
 		Example: `  pharos override set www.shop.example --site city-b --reason "INC-7: disks" --dry-run
   pharos override list
   pharos override clear www.shop.example`,
@@ -65,6 +68,7 @@ func (a *app) overrideSetCmd() *cobra.Command {
 		Short: "Set an override and show the answers before and after",
 		Example: `  pharos override set www.shop.example --site city-b --reason "INC-7: disks of city-a" --for 2h
   pharos override set www.shop.example 203.0.113.20 2001:db8:b::20 --reason "INC-7" --ttl 5s
+  pharos override set vpn.shop.example 192.0.2.9 --reason "INC-7: spare gateway"
   pharos override set --service shop --site city-b --reason "patch day" --dry-run`,
 		ValidArgsFunction: a.complete(steeredNames),
 	}, func(args []string) (err error) {
@@ -86,7 +90,7 @@ func (a *app) overrideSetCmd() *cobra.Command {
 	addExpiry(cmd, &order, untilCleared)
 	scope.add(cmd)
 	cmd.Flags().StringVar((*string)(&answer.Site), "site", "", "answer with the healthy endpoints of this `site`")
-	durationFlag{value: (*time.Duration)(&answer.TTL), min: time.Second, wholeSeconds: true}.add(cmd, "ttl", 0, "TTL of the answer (default: the service's)")
+	durationFlag{value: (*time.Duration)(&answer.TTL), min: time.Second, wholeSeconds: true}.add(cmd, "ttl", 0, "TTL of the answer (default: the service's, or else 10s)")
 	cmd.Flags().BoolVar(&answer.KeepOther, "keep-other", false, "override only IPv4 or IPv6, whichever is given, instead of answering NODATA for the other")
 	cmd.Flags().BoolVar(&answer.Unlisted, "unlisted", false, "accept addresses that are not endpoints of the service")
 	return cmd

@@ -29,9 +29,10 @@ type deployment struct {
 // zoneState is a configured zone and the content that is served.
 type zoneState struct {
 	zones.Loaded
-	served     *zones.Zone    // Zone with the steered names and its signatures; nil if queries get SERVFAIL
+	served     *zones.Zone    // Zone with steered names, placeholders and signatures; nil if queries get SERVFAIL
 	names      []string       // steered names in the zone
-	overlayErr error          // why some names are not steered
+	texts      []string       // names of dns.updates in the zone
+	overlayErr error          // why some names are not steered, or accept no updates
 	hints      []policy.Fault // HTTPS or SVCB records whose address hints bypass the steering
 	since      time.Time      // start of this state
 }
@@ -95,7 +96,7 @@ func (d *deployment) withZone(l zones.Loaded) *deployment {
 	next := *d
 	next.zones = slices.Clone(d.zones)
 	z := next.zone(l.Spec.Name)
-	*z = zoneState{Loaded: l, names: z.names, since: clock()}
+	*z = zoneState{Loaded: l, names: z.names, texts: z.texts, since: clock()}
 	return &next
 }
 
@@ -133,7 +134,7 @@ func (n *Node) firstDeployment(settings *config.Settings) *deployment {
 // names are new: the file stays in use, because older versions lack other records.
 func (n *Node) restoreSteering(settings *config.Settings, z *zoneState) {
 	_, err := config.CheckZones(settings, []*zones.Zone{z.Zone})
-	last := zoneState{Loaded: n.keeper.LastGood(z.Loaded, err), names: z.names, since: z.since}
+	last := zoneState{Loaded: n.keeper.LastGood(z.Loaded, err), names: z.names, texts: z.texts, since: z.since}
 	last.overlayNames()
 	if last.Zone != nil && last.steeringErr() == nil {
 		*z = last
@@ -168,12 +169,12 @@ func (n *Node) nextDeployment(settings *config.Settings, before *deployment) (*d
 // setZones stores the result of loading all zones and returns those that can be served.
 func (d *deployment) setZones(loaded []zones.Loaded) []*zones.Zone {
 	var good []*zones.Zone
-	steered := d.settings.SteeredNames()
+	steered, texts := d.settings.SteeredNames(), d.settings.TextNames()
 	d.byName = make(map[string]int, len(loaded))
 	for i, l := range loaded {
 		d.byName[l.Spec.Name] = i
 		names := slices.Sorted(slices.Values(steered[l.Spec.Name]))
-		d.zones = append(d.zones, zoneState{Loaded: l, names: names, since: clock()})
+		d.zones = append(d.zones, zoneState{Loaded: l, names: names, texts: texts[l.Spec.Name], since: clock()})
 		if l.Zone != nil {
 			good = append(good, l.Zone)
 		}
@@ -186,7 +187,7 @@ func (d *deployment) setZones(loaded []zones.Loaded) []*zones.Zone {
 func (d *deployment) overlayNames(before *deployment) {
 	for i := range d.zones {
 		z := &d.zones[i]
-		if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && slices.Equal(old.names, z.names) {
+		if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && old.sameNames(z) {
 			z.served, z.overlayErr, z.hints, z.since = old.served, old.overlayErr, old.hints, old.since
 			continue
 		}
@@ -194,26 +195,35 @@ func (d *deployment) overlayNames(before *deployment) {
 	}
 }
 
-// overlayNames adds the steered names to the zone, except those that do not fit.
+func (z *zoneState) sameNames(other *zoneState) bool {
+	return slices.Equal(z.names, other.names) && slices.Equal(z.texts, other.texts)
+}
+
+// overlayNames adds the steered names and the placeholders of updates to the zone, except those that
+// do not fit.
 func (z *zoneState) overlayNames() {
 	z.served, z.overlayErr, z.hints = z.Zone, nil, nil
-	if z.Zone == nil || len(z.names) == 0 {
+	if z.Zone == nil {
+		return
+	}
+	z.served, z.overlayErr = z.Zone.WithPlaceholders(z.texts...)
+	if len(z.names) == 0 {
 		return
 	}
 	z.hints = config.CheckAddressHints(z.Zone, z.names...)
-	served, err := z.Zone.WithNames(z.names...)
+	served, err := z.served.WithNames(z.names...)
 	if err == nil {
 		z.served = served
 		return
 	}
-	z.overlayErr = err
+	z.overlayErr = errors.Join(z.overlayErr, err)
 	var fit []string
 	for _, name := range z.names {
 		if _, err := z.Zone.WithNames(name); err == nil {
 			fit = append(fit, name)
 		}
 	}
-	if served, err := z.Zone.WithNames(fit...); err == nil {
+	if served, err := z.served.WithNames(fit...); err == nil {
 		z.served = served
 	}
 }

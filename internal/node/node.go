@@ -33,6 +33,7 @@ import (
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/serial"
 	"github.com/scloudstack/pharos/zones/transfer"
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 // stopWithin limits how long the node waits for a part that may hang on the disk. Later parts are
@@ -85,6 +86,9 @@ type Node struct {
 	dns        *dnsserver.Server // nil in mode observe, and without the dns role
 	primary    *transfer.Primary // nil if dns is nil
 	publisher  *serial.Publisher // nil if dns is nil
+	updates    *update.Handler   // nil if dns is nil
+	editor     zones.Editor      // used by the loop only
+	served     []*zones.Zone     // with the records of entries; used by the loop only
 	serials    map[string]uint32 // of the zones with secondaries; used by the loop only
 	announcer  *announcer        // nil in mode observe, and without the bgp role
 	observer   *observe.Observer // nil unless in mode observe

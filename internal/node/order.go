@@ -109,7 +109,11 @@ func (n *Node) commitOrder(ctx context.Context, o policy.Order, g api.OrderOptio
 		return nil, err
 	}
 	result.Preview = preview
-	if err := admitOrder(preview, g, "an order that sends traffic to another metro, a standby site or an unlisted address"); err != nil {
+	action := "an order that sends traffic to another metro, a standby site or an unlisted address"
+	if slices.ContainsFunc(preview.Names, func(name policy.PreviewName) bool { return name.Service == "" }) {
+		action = "an order for a name without a service"
+	}
+	if err := admitOrder(preview, g, action); err != nil {
 		return nil, err
 	}
 	if preview.SkipsApprovals {

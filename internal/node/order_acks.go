@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // ackInterval is the time between two checks for acknowledgments.
@@ -41,14 +42,36 @@ func (n *Node) orderAcks(ctx context.Context, stamps []policy.Stamp) (orderAcks,
 	})
 }
 
-// incomplete reports whether an acknowledgment that w requires is missing.
-func (h orderAcks) incomplete(w api.Wait) bool {
-	return slices.ContainsFunc(h.peers, func(p cluster.Peer) bool {
-		if _, ok := h.acks[p.Node]; ok || h.lost[p.Site] {
-			return false
+// awaited returns the peers whose acknowledgment is missing, and required by w.
+func (h orderAcks) awaited(w api.Wait) (list []cluster.Peer) {
+	for _, p := range h.peers {
+		_, acked := h.acks[p.Node]
+		required := w == api.WaitAll || w == api.WaitReachable && (p.Up || h.sendsVotes(p))
+		if required && !acked && !h.lost[p.Site] {
+			list = append(list, p)
 		}
-		return w == api.WaitAll || w == api.WaitReachable && (p.Up || h.sendsVotes(p))
-	})
+	}
+	return list
+}
+
+// collectAcks returns the acknowledgments of entries once they satisfy w, or enough is closed.
+func (n *Node) collectAcks(ctx context.Context, enough <-chan struct{}, w api.Wait, stamps []policy.Stamp) (orderAcks, error) {
+	tick := time.Tick(ackInterval)
+	for {
+		h, err := n.orderAcks(ctx, stamps)
+		if err != nil || len(h.awaited(w)) == 0 {
+			return h, err
+		}
+		select {
+		case <-tick:
+		case <-enough:
+			return h, nil
+		}
+	}
+}
+
+func stampsOf(sealed []*cluster.Sealed) []policy.Stamp {
+	return words.Each(sealed, func(s *cluster.Sealed) policy.Stamp { return s.Entry.Stamp })
 }
 
 // delaysRun reports whether a run must wait for the acknowledgment of a peer. An exposed node could
@@ -67,23 +90,9 @@ func (h orderAcks) sendsVotes(p cluster.Peer) bool {
 // awaitAcks waits until other nodes have stored an order and adds the state of each node to the
 // result.
 func (n *Node) awaitAcks(ctx context.Context, g api.OrderOptions, sealed []*cluster.Sealed, result *api.OrderResult) {
-	limit := time.After(g.WaitFor)
-	tick := time.Tick(ackInterval)
-	var stamps []policy.Stamp
-	for _, s := range sealed {
-		stamps = append(stamps, s.Entry.Stamp)
-	}
-	h, err := n.orderAcks(ctx, stamps)
-	for waiting := true; err == nil && waiting && h.incomplete(g.Wait); {
-		select {
-		case <-tick:
-			h, err = n.orderAcks(ctx, stamps)
-		case <-limit:
-			waiting = false
-		case <-ctx.Done():
-			waiting = false
-		}
-	}
+	limit, cancel := context.WithTimeout(ctx, g.WaitFor)
+	defer cancel()
+	h, err := n.collectAcks(ctx, limit.Done(), g.Wait, stampsOf(sealed))
 	if err != nil {
 		return // the order is in effect, and the client disconnected
 	}

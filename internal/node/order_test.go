@@ -164,7 +164,7 @@ func TestReasonsForMissingAcks(t *testing.T) {
 	}
 	for i, want := range []bool{true, true, true, true, false, false} {
 		one := orderAcks{now: h.now, ttl: h.ttl, peers: h.peers[i : i+1]}
-		if got := one.incomplete(api.WaitReachable); got != want {
+		if got := len(one.awaited(api.WaitReachable)) > 0; got != want {
 			t.Errorf("an order waits for %s: %t, want %t", h.peers[i].Node, got, want)
 		}
 	}

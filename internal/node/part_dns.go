@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones/transfer"
+	"github.com/scloudstack/pharos/zones/update"
 )
 
 func (n *Node) dnsPart(b *builder) (part, error) {
@@ -24,6 +25,7 @@ func (n *Node) dnsPart(b *builder) (part, error) {
 		return p, nil
 	}
 	n.primary = transfer.New(b.settings.Transfer, n.log.With("part", secondariesName))
+	n.updates = update.New(update.Node{Store: n.storeUpdate, Await: n.awaitUpdate}, n.log.With("part", updatesName))
 	server, err := dnsserver.New(n.dnsConfig(b.settings), n.log.With("part", "dns"), b.reg)
 	if err != nil {
 		return part{}, err
@@ -40,7 +42,8 @@ func (n *Node) dnsPart(b *builder) (part, error) {
 // answerWith passes a revision and its zones to the DNS server. The loop calls it.
 func (n *Node) answerWith(r *policy.Revision, d *deployment) {
 	data := d.data(r)
-	data.Serials = n.serials
+	n.served = n.editor.Apply(data.Zones, r.Records)
+	data.Zones, data.Serials = n.served, n.serials
 	n.dns.Set(data)
 }
 
@@ -48,8 +51,11 @@ func (n *Node) answerWith(r *policy.Revision, d *deployment) {
 func (n *Node) dnsConfig(s *config.Settings) dnsserver.Config {
 	cfg := s.DNS
 	cfg.Version = cmp.Or(cfg.Version, "pharos "+n.opt.Version.Version)
-	if s.Transfer.Enabled() {
+	if s.Transfer.Enabled() || s.Updates.Enabled() { // both have keys that sign queries
 		cfg.Primary = n.primary
+	}
+	if s.Updates.Enabled() {
+		cfg.Updates = n.updates
 	}
 	return cfg
 }

@@ -59,12 +59,14 @@ func (n *Node) wakePublisher(d *deployment) {
 func (n *Node) serialView(ctx context.Context) (serial.View, error) {
 	var d *deployment
 	var reachable []policy.NodeID
+	var served []*zones.Zone
 	v, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) serial.View {
 		d, reachable = l.deployed, l.State.ReachableNodes()
 		v := serial.View{
 			Cluster: l.SerialCluster(words.Each(d.settings.Nodes, func(n config.Node) policy.NodeID { return n.Name })),
 			Entries: l.stored(policy.KindSerial),
 		}
+		served = n.served
 		if !l.waitingForPeers {
 			v.Revision = l.revision
 		}
@@ -76,7 +78,12 @@ func (n *Node) serialView(ctx context.Context) (serial.View, error) {
 	v.Cluster.Reports = n.serialReports(reachable)
 	v.CannotStore, v.Config, v.Zones = n.disk.State().Trouble() != nil, d.settings.Transfer, map[string]*zones.Zone{}
 	for name := range v.Config.Zones {
-		v.Zones[name] = d.zone(name).served
+		v.Zones[name] = nil
+	}
+	for _, z := range served {
+		if _, transferred := v.Zones[z.Name()]; transferred {
+			v.Zones[z.Name()] = z
+		}
 	}
 	return v, nil
 }

@@ -88,6 +88,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.gossipPart,
 		n.dnsPart,
 		n.secondariesPart, // after DNS, because secondaries answer NOTIFY with queries
+		n.updatesPart,     // after the secondaries, because a stop completes the updates that wait for them
 		n.bgpPart,         // after DNS, because routes are withdrawn before DNS stops
 		n.agentPart,
 		n.observePart,

@@ -79,7 +79,9 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	result.Revision = rev.Number
 	result.Warnings = slices.Concat(next.warnings, interrupted)
 	for i := range next.zones {
-		if z := &next.zones[i]; z.Err != nil || z.overlayErr != nil {
+		z := &next.zones[i]
+		result.Warnings = append(result.Warnings, n.state().overrideWarningsOf(z, before)...)
+		if z.Err != nil || z.overlayErr != nil {
 			result.Zones = append(result.Zones, z.status(n.keeper.Unkept(), nil))
 		}
 	}
@@ -235,6 +237,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 				d.Refused = unsafe.Error()
 			}
 			result.Zones = append(result.Zones, d)
+			result.Warnings = append(result.Warnings, n.state().overrideWarnings(spec, old.Zone, z)...)
 		}
 	}
 	more, err := config.CheckZones(settings, loaded)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -73,7 +74,7 @@ func (n *Node) ZoneDiff(ctx context.Context, name string) (api.ZoneDiff, error) 
 		return api.ZoneDiff{}, &api.Rejected{Subject: "zone " + name, Problems: policy.ProblemsOf(err)}
 	}
 	d := zoneDiff(name, z.Zone, file)
-	d.Notes = file.Relevant(notes, z.names)
+	d.Notes = slices.Concat(file.Relevant(notes, z.names), n.state().overrideWarnings(z.Spec, z.Zone, file))
 	if err := n.keeper.Judge(file); err != nil {
 		d.Refused = err.Error()
 	}
@@ -129,7 +130,9 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 			continue
 		}
 		n.log.Info("zone loaded", "zone", z.Spec.Name, "source", z.source(), "author", author, "accept", accept, "error", z.Err)
-		changed = append(changed, z.status(n.keeper.Unkept(), kept))
+		status := z.status(n.keeper.Unkept(), kept)
+		status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before))
+		changed = append(changed, status)
 	}
 	return changed, nil
 }
@@ -183,7 +186,9 @@ func (n *Node) ZoneRollback(ctx context.Context, name string, author string) (ap
 		from = old.Zone.Serial()
 	}
 	n.log.Warn("zone rolled back", "zone", name, "from", from, "to", z.Zone.Serial(), "author", author)
-	return z.status(n.keeper.Unkept(), n.keeper.Kept()), nil
+	status := z.status(n.keeper.Unkept(), n.keeper.Kept())
+	status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before))
+	return status, nil
 }
 
 // deployZones serves a deployment that differs only in the named zone ("" means all), saves the

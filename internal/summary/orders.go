@@ -49,10 +49,18 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		fallback = fallback && v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
 	}
 	p := Problem{Code: policy.AlarmOrderExpiring, Cause: "order/override/" + o.Key, Severity: policy.Warning, Since: o.Given, Command: explain(services)}
+	// A name without a service has no health checks.
+	plain := len(services) == 0 && len(o.Names) > 0
+	if plain {
+		p.Command = "pharos explain " + strings.TrimSuffix(o.Names[0], ".")
+	}
 	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)
 	switch {
 	case o.Problem == "":
 		p.Title, p.Advice = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
+	case o.Expired && plain:
+		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
+		p.Advice = words.Capital(o.Problem) + ". It ends once there is quorum, and the name then has the addresses of its zone file."
 	case o.Expired && len(services) > 0:
 		p.Title, p.Since = subject+" expired at "+at+" but stays in force", o.Expires
 		p.Advice = words.Capital(o.Problem) + ". It ends once there is quorum and the automatic answer is healthy."

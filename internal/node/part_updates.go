@@ -1,0 +1,64 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+const updatesName = "updates"
+
+// updatesPart accepts DNS updates of TXT records, if this node answers DNS.
+func (n *Node) updatesPart(b *builder) (part, error) {
+	p := part{name: updatesName}
+	if n.dns == nil {
+		return p, nil
+	}
+	p.run = n.updates.Run
+	p.missing = &fault{}
+	setKeys := func(s *config.Settings) {
+		cfg, missing := s.UpdateKeys()
+		p.missing.set(missing)
+		n.updates.Reconfigure(cfg)
+		n.primary.SetQueryKeys(cfg.Keys())
+	}
+	setKeys(b.settings)
+	p.apply = infallible(setKeys)
+	return p, nil
+}
+
+// storeUpdate stores and applies the entries of an update. It takes no lock of orders, and adds no
+// audit record: a flood of updates must neither delay orders nor displace their records.
+func (n *Node) storeUpdate(ctx context.Context, u policy.Update) ([]policy.Stamp, error) {
+	var entries []policy.Entry
+	rejected, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) (err error) {
+		for _, c := range u.Changes {
+			if !l.deployed.servesTexts(c.Name) {
+				return fmt.Errorf("this node does not serve TXT records at %s: see pharos zone list", c.Name)
+			}
+		}
+		entries, err = l.State.UpdateEntries(u, now)
+		return err
+	})
+	if err := errors.Join(err, rejected); err != nil || len(entries) == 0 {
+		return nil, err
+	}
+	sealed, err := n.commitEntries(ctx, entries, &api.OrderResult{}, nil, nil)
+	return stampsOf(sealed), err
+}
+
+// awaitUpdate waits until all reachable nodes have acknowledged entries, and names those that have not.
+func (n *Node) awaitUpdate(ctx context.Context, stamps []policy.Stamp) []policy.NodeID {
+	if len(stamps) == 0 {
+		return nil
+	}
+	acks, _ := n.collectAcks(context.WithoutCancel(ctx), ctx.Done(), api.WaitReachable, stamps) // it fails only while the node stops
+	return words.Each(acks.awaited(api.WaitReachable), func(p cluster.Peer) policy.NodeID { return p.Node })
+}
