@@ -54,7 +54,7 @@ func keyAdvice(s *rollover.Status) string {
 	case next.Action == rollover.RemoveDS:
 		step = "restore dnssec in the configuration, or remove the DS record at the parent"
 	case next.Action == rollover.AwaitServers:
-		step = "take no further step with the keys until all servers have the last one" + words.Prefix("; it is missing at ", words.And(s.Lagging))
+		step = "take no further step with the keys until all servers have the last one" + words.Prefix("; it is missing or unconfirmed at ", words.And(s.Lagging))
 	case next.Action == rollover.MoveToFront:
 		step = fmt.Sprintf("move key %d to the front of dnssec.keys on all nodes", next.Key)
 	case next.Action == rollover.RemoveKey:

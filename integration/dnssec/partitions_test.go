@@ -42,12 +42,19 @@ func startWithKnot(n *Network, key Key) (*Cluster, *Balancer) {
 	return c, a
 }
 
-// cutOff drops the packets between a node and the other nodes, and waits until the node has lost quorum.
-func cutOff(n *Network, node *testkit.Node, address string) {
+// blackhole adds or deletes the rules that drop the packets between a node and the other nodes.
+func blackhole(n *Network, verb, address string) {
 	for _, other := range NodeAddresses() {
-		n.MustRun("ip", "rule", "add", "from", address, "to", other, "blackhole")
-		n.MustRun("ip", "rule", "add", "from", other, "to", address, "blackhole")
+		if other != address {
+			n.MustRun("ip", "rule", verb, "from", address, "to", other, "blackhole")
+			n.MustRun("ip", "rule", verb, "from", other, "to", address, "blackhole")
+		}
 	}
+}
+
+// cutOff separates a node from the other nodes, and waits until it has lost quorum.
+func cutOff(n *Network, node *testkit.Node, address string) {
+	blackhole(n, "add", address)
 	testkit.Eventually(n.t, prints(node, "quorum-lost", "alarm", "list", "-o", "json"))
 }
 
@@ -113,9 +120,37 @@ func TestRolloverWaitsForTheSecondary(t *testing.T) {
 	transfers("add")
 	c.Configure(withKnot(old, next))
 	n.must(c.Reload())
-	testkit.Eventually(t, showsStatus(c.Nodes[0], "Next: take no further step .* missing at secondary "+knot+"\n"))
+	testkit.Eventually(t, showsStatus(c.Nodes[0], "Next: take no further step .* unconfirmed at secondary "+knot+"\n"))
 	c.Configure(withKnot(next, old))
 	n.must(testkit.Poll{For: 5 * time.Second}.Always(prints(c.Nodes[0], "secondary "+knot+" may not publish it yet", "reload"))) // the TTL is 2 s
 	transfers("del")
+	testkit.Eventually(t, func() error { return c.Reload() })
+}
+
+// A node reports the new key, is cut off, and then returns to its former list.
+func TestRolloverWaitsForAnUnreachableNode(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	n := NewNetwork(t)
+	old, next := n.NewKey("ED25519"), n.NewKey("ED25519")
+	c, _ := startWithKnot(n, old)
+	node, remote := c.Nodes[0], c.Nodes[2]
+	c.Configure(withKnot(old, next))
+	n.must(c.Reload())
+	testkit.Eventually(t, showsStatus(node, "Next: move key"))
+
+	cutOff(n, remote, NodeC)
+	testkit.Eventually(t, prints(node, "site-unreachable", "alarm", "list", "-o", "json"))
+	c.Configure(withKnot(old))
+	_, err := remote.Run("reload", "--accept", Zone)
+	n.must(err)
+	c.Configure(withKnot(next, old))
+	n.must(prints(node, "node c1 may not publish it yet", "reload")())
+	n.must(showsStatus(node, "Next: take no further step .* node c1\n")())
+
+	blackhole(n, "del", NodeC)
+	c.Configure(withKnot(old, next))
+	n.must(c.Reload())
+	c.Configure(withKnot(next, old))
 	testkit.Eventually(t, func() error { return c.Reload() })
 }

@@ -26,11 +26,12 @@ import (
 )
 
 const (
-	parentInterval = 5 * time.Minute  // between two queries for the DS records of a zone
-	serverInterval = 5 * time.Second  // between two comparisons with the other servers, until all have a change of the keys
-	parentTimeout  = 15 * time.Second // for the resolvers and the parent together
-	statusTimeout  = 4 * time.Second  // the same while an operator waits
-	maxKeyHistory  = 64 << 20         // bytes of disk.KeyHistoryFile
+	parentInterval = 5 * time.Minute   // between two queries for the DS records of a zone
+	serverInterval = 5 * time.Second   // between two comparisons with the other servers, until all have a change of the keys
+	parentTimeout  = 15 * time.Second  // for the resolvers and the parent together
+	statusTimeout  = 4 * time.Second   // the same while an operator waits
+	maxKeyHistory  = 64 << 20          // bytes of disk.KeyHistoryFile
+	maxKeysAge     = 3 * reportRefresh // of the report of a node; votes can arrive while reports are lost
 )
 
 const keysName = "keys"
@@ -124,13 +125,16 @@ func (n *Node) watchKeys(ctx context.Context) error {
 		s, nodes := n.state().running.settings, n.keysOfNodes(ctx)
 		var again <-chan time.Time
 		for _, zone := range n.zoneKeys.Zones() {
-			if all || n.zoneKeys.State(zone).Spreading {
+			if all || n.zoneKeys.State(zone).AwaitsServers() {
 				n.zoneKeys.compareServers(ctx, s, zone, nodes)
 			}
 			if all {
 				_ = n.zoneKeys.askParent(ctx, s, zone) // the status has the error
 			}
 			again = time.After(serverInterval)
+		}
+		if ctx.Err() != nil { // the next start must not take the canceled queries for missing answers
+			return nil
 		}
 		n.saveKeyHistory()
 		select {
@@ -143,7 +147,8 @@ func (n *Node) watchKeys(ctx context.Context) error {
 	}
 }
 
-// nodeKeys has the tags of the keys that nodes have reported, by node and zone; nil without a report.
+// nodeKeys has the tags of the keys that nodes have reported, by node and zone; nil
+// without a current report.
 type nodeKeys map[policy.NodeID]map[string][]uint16
 
 // keysOfNodes returns the keys of the other nodes that answer DNS, except at lost sites.
@@ -158,8 +163,12 @@ func (n *Node) keysOfNodes(ctx context.Context) nodeKeys {
 			nodes[node.Name] = nil
 		}
 	}
+	// A node that stops reaches none.
+	reachable, _ := queryState(ctx, n.loop, func(state *decide.State, _ time.Time) []policy.NodeID { return state.ReachableNodes() })
 	for _, reported := range sections[map[string][]uint16](&n.reports, keysName) {
-		if _, counts := nodes[reported.Node]; counts {
+		// The node may have changed its keys since its last report.
+		current := slices.Contains(reachable, reported.Node) && since(reported.Received) <= maxKeysAge
+		if _, counts := nodes[reported.Node]; counts && current {
 			nodes[reported.Node] = reported.Value
 		}
 	}

@@ -37,7 +37,7 @@ func (s State) Check(next []PublicKey, now time.Time) error {
 			return fmt.Errorf("key %d is removed, but the DS record at the parent refers to it: replace that record first", k.Tag())
 		case len(next) > 0 && place == 0:
 			return fmt.Errorf("key %d is removed, but it still signs the answers: move key %d to the front first", k.Tag(), next[0].Tag())
-		case len(next) > 0 && s.Spreading && s.isRetired(place):
+		case len(next) > 0 && s.AwaitsServers() && s.isRetired(place):
 			return fmt.Errorf("key %d is removed, but %s may still sign with it: %s", k.Tag(), laggards(s.Lagging), awaitServers)
 		case len(next) > 0 && now.Before(k.SignaturesExpire) && k.SignaturesExpire.After(k.DSExpires):
 			return fmt.Errorf("key %d is removed, but resolvers may have answers with its signatures: %s", k.Tag(), wait(k.SignaturesExpire, now))
@@ -65,7 +65,7 @@ func (s State) checkFirst(key PublicKey, now time.Time) error {
 	switch place := slices.Index(s.PublicKeys(), key); {
 	case place < 0:
 		return fmt.Errorf("key %d is first, but it is not published yet: append it to the running list first", key.Tag())
-	case place > 0 && s.Spreading && !s.isRetired(place):
+	case place > 0 && s.AwaitsServers() && !s.isRetired(place):
 		return fmt.Errorf("key %d is first, but %s may not publish it yet: %s", key.Tag(), laggards(s.Lagging), awaitServers)
 	case place > 0 && now.Before(s.Keys[place].Propagated):
 		return fmt.Errorf("key %d is first, but resolvers may have the DNSKEY records without it: %s", key.Tag(), wait(s.Keys[place].Propagated, now))
@@ -73,7 +73,7 @@ func (s State) checkFirst(key PublicKey, now time.Time) error {
 	return nil
 }
 
-const awaitServers = "wait until all servers have the running list, and then for the TTL"
+const awaitServers = "wait until all servers are reachable and have the running list, and then for the TTL"
 
 func laggards(names []string) string {
 	if len(names) == 0 {

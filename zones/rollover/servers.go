@@ -10,24 +10,31 @@ type Server struct {
 	Name string
 	// Tags has the tags of its published keys. The key that signs its answers is the first.
 	Tags  []uint16
-	Known bool // the server has answered, or has reported its keys
+	Known bool // the server has answered now, or is reachable and has reported its keys lately
 }
 
 // WithServers returns the state after all other servers of the zone were compared with this node. Until the
 // last of them has a step, resolvers get the former records there, so the waiting times start only then.
+// A server without an answer may have lost a step. It delays the next step, but restarts no wait.
 func (s State) WithServers(servers []Server, now time.Time) State {
 	var lagging []string
+	behind := false
 	for _, server := range servers {
-		if server.Known && !s.isFollowedBy(server) || !server.Known && s.Spreading {
+		lacksStep := server.Known && !s.isFollowedBy(server)
+		if lacksStep || !server.Known {
 			lagging = append(lagging, server.Name)
 		}
+		behind = behind || lacksStep
 	}
 	if s.Spreading && lagging == nil {
 		s = s.restartWaits(now)
 	}
-	s.Spreading, s.Lagging = lagging != nil, lagging
+	s.Spreading, s.Lagging = behind || s.Spreading && lagging != nil, lagging
 	return s
 }
+
+// AwaitsServers reports whether some servers of the zone have not confirmed the last step.
+func (s State) AwaitsServers() bool { return s.Spreading || len(s.Lagging) > 0 }
 
 // isFollowedBy reports whether a server has taken the last step of this node, or a later one. It must not
 // sign with a retired key, and must publish the keys that wait, or else the first key.

@@ -39,7 +39,7 @@ type State struct {
 	Changed time.Time `json:"changed"` // last change of the list
 
 	Spreading bool      `json:"spreading,omitzero"` // some servers of the zone may lack that change
-	Lagging   []string  `json:"lagging,omitzero"`   // their names at the last comparison
+	Lagging   []string  `json:"lagging,omitzero"`   // those that lacked it at the last comparison, or did not answer
 	Spread    time.Time `json:"spread,omitzero"`    // when all were found to have a change
 
 	KeyCache    Cache `json:"key_cache"`    // of the DNSKEY RRset

@@ -31,7 +31,7 @@ const (
 	RemoveDS     Action = "remove-ds" // the zone is no longer signed
 	MoveToFront  Action = "move-to-front"
 	RemoveKey    Action = "remove-key"
-	AwaitServers Action = "await-servers" // those in Status.Lagging lack the last step
+	AwaitServers Action = "await-servers" // those in Status.Lagging have not confirmed the last step
 )
 
 // Step is the next step of a rollover.
@@ -94,7 +94,7 @@ func (s State) next() Step {
 	switch {
 	case s.mismatch():
 		return Step{Action: SetDS, Key: first.Tag()}
-	case s.Spreading:
+	case s.Spreading, s.AwaitsServers() && (len(others) > 0 || s.parent() == ParentNoDS):
 		return Step{Action: AwaitServers}
 	case len(s.DS) > 0 && !s.hasDS(first.PublicKey) && !slices.ContainsFunc(others, s.waits):
 		return setDS
