@@ -24,3 +24,18 @@ func TestOutage(t *testing.T) {
 		t.Errorf("found %q, expected %q", got, want)
 	}
 }
+
+func TestLossOfIPv6IsNoOutage(t *testing.T) {
+	failed := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	status := policy.Status{Services: []policy.ServiceStatus{{Service: "shop", Endpoints: []policy.EndpointStatus{{
+		Sites:   []policy.SiteID{"city-a"},
+		Targets: []policy.TargetStatus{{Family: policy.IPv6, Own: policy.Down, OwnSince: failed}, {Family: policy.IPv4, Own: policy.Up}},
+	}}}}}
+	services, sites := []policy.ServiceID{"shop"}, []policy.SiteID{"city-a"}
+	if since, _ := failedSince(status, services, sites); !since.IsZero() {
+		t.Errorf("found an outage since %v, expected none", since)
+	}
+	if since, _ := failedOver(policy.IPv6, status, services, sites); !since.Equal(failed) {
+		t.Errorf("found that IPv6 fails since %v, expected %v", since, failed)
+	}
+}

@@ -66,13 +66,18 @@ func (o Overview) Ready(now time.Time) (ready, known bool) {
 // failedSince returns the time of the first failed check after which the services had no healthy endpoint at the sites, and
 // the time at which they counted as failed. Both are zero if they have a healthy endpoint there.
 func failedSince(status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
+	return failedOver(policy.IPv4, status, services, sites) // the loss of IPv6 alone is no outage
+}
+
+// failedOver is failedSince for one of the families of endpoints that have both.
+func failedOver(f policy.Family, status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
 	for _, id := range services {
 		var last policy.TargetStatus // of the endpoint that failed last
 		for _, e := range service(status, id).Endpoints {
 			if !slices.ContainsFunc(e.Sites, func(s policy.SiteID) bool { return slices.Contains(sites, s) }) {
 				continue
 			}
-			i := slices.IndexFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down })
+			i := slices.IndexFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down && t.Family.Includes(f) })
 			if i < 0 {
 				return time.Time{}, time.Time{}
 			}

@@ -178,12 +178,19 @@ func (s checkStep) overridden(status policy.Status) []words.Obstacle {
 	return list
 }
 
-// unhealthy returns the services that do not work at the target.
+// unhealthy returns the services that do not work at the target. IPv6 counts too, because
+// the step verify of a planned run needs both families.
 func (s checkStep) unhealthy(status policy.Status) []words.Obstacle {
 	var list []words.Obstacle
 	for _, id := range s.plan.Services {
-		if since, _ := failedSince(status, []policy.ServiceID{id}, []policy.SiteID{s.run.To}); !since.IsZero() {
-			list = append(list, words.NewObstacle(fmt.Sprintf("%s is unhealthy at %s since %s", id, s.run.To, timeOfDay(since)), "see pharos status "+string(id)))
+		state := "unhealthy"
+		since, _ := failedSince(status, []policy.ServiceID{id}, []policy.SiteID{s.run.To})
+		if since.IsZero() {
+			state = "unhealthy over IPv6"
+			since, _ = failedOver(policy.IPv6, status, []policy.ServiceID{id}, []policy.SiteID{s.run.To})
+		}
+		if !since.IsZero() {
+			list = append(list, words.NewObstacle(fmt.Sprintf("%s is %s at %s since %s", id, state, s.run.To, timeOfDay(since)), "see pharos status "+string(id)))
 		}
 	}
 	return list

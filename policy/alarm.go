@@ -62,6 +62,7 @@ const (
 	AlarmServiceDown   AlarmCode = "service-down"
 	AlarmNoRedundancy  AlarmCode = "service-no-redundancy"
 	AlarmStandbyDown   AlarmCode = "service-standby-down"
+	AlarmFamilyDown    AlarmCode = "service-family-down"
 	AlarmReturnWaiting AlarmCode = "service-return-waiting"
 
 	AlarmSiteDown        AlarmCode = "site-down"

@@ -142,6 +142,8 @@ type Move struct {
 	Ramp    bool         `json:"ramp,omitempty"` // the weight of an endpoint in Set is rising, see History
 	Cause   string       `json:"cause"`          // for display
 	Start   time.Time    `json:"start"`
+	// Family is the only IP family whose health counted for Set; AllFamilies if both did.
+	Family Family `json:"family,omitzero"`
 	// Override is the stamp of the site override that the move belongs to, instead of an epoch;
 	// zero if there is none.
 	Override Stamp `json:"override,omitzero"`

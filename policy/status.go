@@ -94,6 +94,8 @@ type TargetStatus struct {
 	Local HealthState `json:"local,omitempty"`
 	// FailingSince is the time of the first failed check on this node after its last success; zero if that is the last result.
 	FailingSince time.Time `json:"failing_since,omitzero"`
+	// Family is set if the target counts for only one of the two families of its endpoint.
+	Family Family `json:"family,omitzero"`
 }
 
 // SiteVote is the combined vote of a site on a target.
@@ -198,6 +200,9 @@ type EndpointStatus struct {
 	NoRoute string         `json:"no_route,omitempty"` // why its VIP has no route; "" if it has one, or has several sites
 	// BySite has the state of a shared address at each of its Sites; nil if it has a single site.
 	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
+	// IPv6 is set if the endpoint has both families, and their health differs. Health, Since and
+	// NoRoute then describe IPv4.
+	IPv6 *FamilyStatus `json:"ipv6,omitzero"`
 }
 
 // EndpointSiteStatus is the state of an endpoint at one of its sites.
@@ -208,6 +213,7 @@ type EndpointSiteStatus struct {
 	Targets []TargetStatus `json:"targets"`
 	AnyUp   bool           `json:"any_up,omitempty"`   // one healthy target is enough
 	NoRoute string         `json:"no_route,omitempty"` // why the site has no route to its VIP
+	IPv6    *FamilyStatus  `json:"ipv6,omitzero"`      // see EndpointStatus
 }
 
 // At returns the state of the endpoint at one of its sites.
@@ -217,7 +223,7 @@ func (e EndpointStatus) At(site SiteID) EndpointSiteStatus {
 			return at
 		}
 	}
-	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp, NoRoute: e.NoRoute}
+	return EndpointSiteStatus{Site: site, Health: e.Health, Since: e.Since, Targets: e.Targets, AnyUp: e.AnyUp, NoRoute: e.NoRoute, IPv6: e.IPv6}
 }
 
 // NameStatus is the current answer of a name.

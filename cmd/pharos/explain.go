@@ -126,7 +126,7 @@ func (p *page) endpoints(e policy.Explanation) {
 		if ep.InSet {
 			mark = p.paint(green, "*")
 		}
-		h := healthCell(ep.Health)
+		h := endpointHealthCell(ep)
 		p.linef("%s %s in %s · %s%s · %s", mark, p.paint(bold, ep.Label()), words.Join(ep.Sites, "+"),
 			p.cell(h), words.Prefix(" for ", since(e.Now, ep.Since)), p.cell(eligible))
 		if !ep.Host.Changed.IsZero() {

@@ -220,4 +220,12 @@ func clockTime(now, t time.Time) string {
 
 var healthStyles = map[policy.HealthState]style{policy.Up: green, policy.Down: red}
 
+// endpointHealthCell is healthCell with both families of an endpoint, if they differ.
+func endpointHealthCell(e policy.EndpointStatus) cell {
+	if e.IPv6 != nil {
+		return cs(yellow, e.HealthText())
+	}
+	return healthCell(e.Health)
+}
+
 func healthCell(h policy.HealthState) cell { return cs(cmp.Or(healthStyles[h], yellow), h.String()) }

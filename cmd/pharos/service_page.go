@@ -34,7 +34,7 @@ func (p *page) service(s policy.ServiceStatus, now time.Time) {
 		if answered(s.Names, e.Addresses) {
 			mark = cs(green, "*")
 		}
-		t.add(mark, c(e.Label()), c(words.Join(e.Sites, "+")), healthCell(e.Health), c(since(now, e.Since)), c(endpointNotes(e)))
+		t.add(mark, c(e.Label()), c(words.Join(e.Sites, "+")), endpointHealthCell(e), c(since(now, e.Since)), c(endpointNotes(e)))
 	}
 	p.table(t)
 	for _, w := range s.Waiting {

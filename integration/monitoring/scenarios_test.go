@@ -85,6 +85,7 @@ var faults = []scenario{
 	everywhere("failed requirement", `PharosSiteDown site="sb"`, warning("site-down", "site/sb"), endpointBDown, noRedundancy, copyLate,
 		`pharos_alarm_effect{alarm="replication/files/vault",code="replication-late",explained_by="site/sb"} 1`),
 	everywhere("standby down", `PharosStandbyDown`, warning("service-standby-down", "standby")),
+	everywhere("no IPv6", `PharosWarningAlarm alarm="ipv6",code="service-family-down"`, warning("service-family-down", "ipv6")),
 	everywhere("unknown health", `PharosServiceHealthUnknown service="shop"`, shopUnknown),
 	everywhere("no checks", `PharosWarningAlarm alarm="a/probes",code="checks-not-running"`, warning("checks-not-running", "a/probes")),
 	everywhere("no address", `PharosAddressMissing node="a"`, warning("address-missing", "a/listen/192.0.2.53")),

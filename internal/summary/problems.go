@@ -19,7 +19,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 	})
 	list := slices.Concat(
 		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
-		v.returnsAfterCopies(),
+		v.returnsAfterCopies(), v.ipv6Problem(),
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
 	for i := range list {
@@ -56,7 +56,7 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 					continue
 				}
 				all++
-				if c.State == Down && !c.noRoute {
+				if c.State == Down && !c.noRoute && c.IPv6 != Up {
 					down, reason, since = down+1, c.Reason, latest(since, c.Since)
 				}
 			}
@@ -307,6 +307,9 @@ func (v *view) downServices() []Problem {
 		state = "unreachable"
 		p.Advice = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
 	}
+	if !slices.ContainsFunc(down, func(s Service) bool { return !s.unanswered || !s.worksOverIPv6() }) {
+		state += " over IPv4"
+	}
 	switch {
 	case len(down) == 1:
 		p.Title = fmt.Sprintf("%s is %s", down[0].Service, state)
@@ -371,7 +374,7 @@ func (v *view) cellText(c Cell) string {
 	} else if c.drain != nil {
 		return fmt.Sprintf("%s is drained by %s: %s", c.Site, c.drain.Author, c.drain.Reason)
 	}
-	text := fmt.Sprintf("%s is %s%s", c.Site, c.State, words.Prefix(": ", c.Reason))
+	text := fmt.Sprintf("%s is %s%s", c.Site, c.StateText(), words.Prefix(": ", c.Reason))
 	if c.Own {
 		text += fmt.Sprintf(" (seen from %s)", v.ownSite)
 	}

@@ -288,7 +288,11 @@ type Cell struct {
 	Answered bool          `json:"answered,omitempty"`
 	Since    time.Time     `json:"since,omitzero"`
 	Reason   string        `json:"reason,omitempty"`
+	// IPv6 is the state of an endpoint with both families over IPv6, if that differs. The fields
+	// above then describe IPv4.
+	IPv6 CellState `json:"ipv6,omitzero"`
 
+	ipv6     policy.FamilyStatus // for IPv6
 	eligible bool
 	healthy  bool                // also if it is drained or lost
 	failed   bool                // health checks say so, also if it is drained or lost

@@ -40,6 +40,10 @@ func (v *view) verdict(s Summary) Verdict {
 			name := v.services[i].Unmeasured[0]
 			out.Text, out.Command = addSentence(fmt.Sprintf("No reachable node can measure whether %s accepts writes.", name), out.Text), "pharos databases "+name
 		}
+	case len(v.withoutIPv6()) == len(v.services) && out.Up:
+		out.Title += ", but not over IPv6"
+	case len(v.withoutIPv6()) > 0:
+		out.Title += fmt.Sprintf(", %d not over IPv6", len(v.withoutIPv6()))
 	case bare > 0 && bare == len(v.services) && v.lastSite():
 		out.Title += ", with no site left to fail over to"
 	case bare > 0 && bare == len(v.services):

@@ -160,7 +160,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case failed:
 		out.Level, out.Note = policy.Critical, "SERVFAIL"
 	case unhealthy:
-		out.Level, out.Note = policy.Critical, "down"
+		out.Level, out.Note = policy.Critical, "down"+either(out.worksOverIPv6(), " over IPv4", "")
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
 	case s.Follows != nil: // the alarms of the database report its redundancy
@@ -175,6 +175,9 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Note = string(s.Waiting[0].Site) + " waits for 'pharos return'"
 	}
 	out.redundant = redundant && out.Level == policy.OK && out.override == "" && s.Follows == nil
+	if out.Level != policy.Critical && out.lacksIPv6() {
+		out.Level, out.Note = policy.Warning, "IPv6 is down"+words.Prefix("; ", out.Note)
+	}
 	v.addWrites(&out, s)
 	return out
 }
@@ -217,7 +220,7 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 	}
 	health := at.Health
 	for _, t := range at.Targets {
-		if t.Health != policy.Up {
+		if t.Health != policy.Up && t.Family.Includes(policy.IPv4) {
 			c.Reason = t.Reason
 		}
 	}
@@ -252,6 +255,7 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 	default:
 		c.State = Unknown
 	}
+	v.addIPv6(&c, at)
 	return c
 }
 
@@ -269,12 +273,20 @@ func localHealth(t policy.TargetStatus) policy.HealthState { return cmp.Or(t.Own
 
 // decisiveTarget returns the target that determines the health of an endpoint without quorum: the
 // worst target, or with AnyUp the best. It is the zero value if no target has a result.
-func decisiveTarget(at policy.EndpointSiteStatus) (decisive policy.TargetStatus) {
+// Of two families, it describes IPv4.
+func decisiveTarget(at policy.EndpointSiteStatus) policy.TargetStatus {
+	return decisiveTargetOver(policy.IPv4, at)
+}
+
+func decisiveTargetOver(f policy.Family, at policy.EndpointSiteStatus) (decisive policy.TargetStatus) {
 	sufficient := policy.Down
 	if at.AnyUp {
 		sufficient = policy.Up
 	}
 	for _, t := range at.Targets {
+		if !t.Family.Includes(f) {
+			continue
+		}
 		switch localHealth(t) {
 		case policy.Unknown:
 		case sufficient:

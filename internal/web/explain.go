@@ -70,7 +70,7 @@ func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpoi
 		}
 		known := c.State == summary.Up || c.State == summary.Down
 		if c.Own && known && slices.Contains(ep.Addresses, c.Address) {
-			d := line(string(c.Site), string(c.State), c.Since, c.Reason)
+			d := line(string(c.Site), c.StateText(), c.Since, c.Reason)
 			d.State += fmt.Sprintf(" (seen from %s)", s.Summary.Site)
 			local = append(local, d)
 		}
@@ -84,7 +84,7 @@ func (s *state) endpoint(svc summary.Service, ep policy.EndpointStatus) []endpoi
 			reasons = append(reasons, t.Reason)
 		}
 	}
-	return []endpointData{line(words.And(ep.Sites), ep.Health.String(), ep.Since, strings.Join(reasons, "; "))}
+	return []endpointData{line(words.And(ep.Sites), ep.HealthText(), ep.Since, strings.Join(reasons, "; "))}
 }
 
 // renderExplanation renders the row with the reasons for a service's answers. list has all of its names.

@@ -441,10 +441,11 @@ func (s *State) addrText(in *serviceInfo, addr netip.Addr, site policy.SiteID) s
 	if e < 0 {
 		return "not an endpoint"
 	}
-	health, _ := s.bestHealth(&in.eps[e])
+	ep := in.eps[e].over(policy.FamilyOf(addr))
+	health, _ := s.bestHealth(ep)
 	if in.Follows.Database != "" { // a shared address leads to the sites with the role
 		var v endpointView
-		s.viewEndpoint(in, &in.eps[e], s.followBound(s.orders, in), &v)
+		s.viewEndpoint(in, ep, s.followBound(s.orders, in), &v)
 		health = v.health
 	}
 	where := in.eps[e].where()

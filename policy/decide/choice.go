@@ -24,15 +24,18 @@ func (b bound) overrideStamp() policy.Stamp {
 
 // endpointView is the state of an endpoint for a choice within a bound.
 type endpointView struct {
-	health         policy.HealthState
-	since          time.Time // last change of health
-	inBound        bool      // one of its sites is within the bound
-	eligible       bool      // in bound, and neither drained nor at a lost site
-	inactiveReason string    // why it is in bound but not eligible, or lacks the role of the bound
-	inSet          bool      // in the set of the newest move
-	chosen         bool      // at the site that a run chose, see markChosen
-	place          int       // index in serviceInfo.places
-	failedReturns  int       // see the function failedReturns
+	health         policy.HealthState // over family
+	family         policy.Family      // that counts; the same for all endpoints of the choice
+	ipv4, ipv6     policy.HealthState // equal unless the health of its families differs
+	complete       bool               // it is up in both families, while the answer works only over IPv4
+	since          time.Time          // last change of health
+	inBound        bool               // one of its sites is within the bound
+	eligible       bool               // in bound, and neither drained nor at a lost site
+	inactiveReason string             // why it is in bound but not eligible, or lacks the role of the bound
+	inSet          bool               // in the set of the newest move
+	chosen         bool               // at the site that a run chose, see markChosen
+	place          int                // index in serviceInfo.places
+	failedReturns  int                // see the function failedReturns
 	readmission
 }
 
@@ -69,6 +72,16 @@ func (b bound) includes(ix *index, site int) bool {
 // viewEndpoints returns the state of all endpoints of a service for a choice within b.
 func (s *State) viewEndpoints(svc int, b bound, c chain) []endpointView {
 	in := &s.ix.services[svc]
+	if in.dualStack {
+		return s.viewBestFamilies(in, b, c)
+	}
+	views := s.viewOver(policy.AllFamilies, in, b, c)
+	s.checkReadmissions(in, b, c, views)
+	return views
+}
+
+// viewOver returns the state of all endpoints by their health over a family, without readmissions.
+func (s *State) viewOver(f policy.Family, in *serviceInfo, b bound, c chain) []endpointView {
 	views := make([]endpointView, len(in.eps))
 	if c.move != nil {
 		for _, id := range c.move.Set {
@@ -79,15 +92,24 @@ func (s *State) viewEndpoints(svc int, b bound, c chain) []endpointView {
 	}
 	for e := range in.eps {
 		views[e].place, views[e].failedReturns = in.eps[e].place, failedReturns(c.history(in.eps[e].ID), s.now)
-		s.viewEndpoint(in, &in.eps[e], b, &views[e])
+		views[e].family = f
+		s.viewEndpoint(in, in.eps[e].over(f), b, &views[e])
+		// It may have left because of the other family. Its hold then starts with that failure.
+		if f != policy.AllFamilies && !views[e].inSet {
+			views[e].since = later(views[e].since, c.history(in.eps[e].ID).Left)
+		}
 	}
 	s.markChosen(in, b, c, views)
+	return views
+}
+
+// checkReadmissions applies the return policy to all endpoints that could enter the set.
+func (s *State) checkReadmissions(in *serviceInfo, b bound, c chain, views []endpointView) {
 	for e := range views {
 		if v := &views[e]; v.eligible && !v.inSet && v.health == policy.Up {
 			v.readmission = s.checkReadmission(in, e, b, c, views)
 		}
 	}
-	return views
 }
 
 // markChosen marks the endpoints of a failover service at the site that a run chose. It marks none after
@@ -159,8 +181,9 @@ func (s *State) bestHealth(ep *endpointInfo) (policy.HealthState, time.Time) {
 type choice struct {
 	set    []bool
 	noneUp bool
-	ramp   []bool // enters the set with a rising weight
-	why    string // why a less strict rule applied, for display; "" if none did
+	family policy.Family // that counted for the set
+	ramp   []bool        // enters the set with a rising weight
+	why    string        // why a less strict rule applied, for display; "" if none did
 }
 
 // chooseEndpoints returns the set that should follow the newest move of c. An endpoint leaves the
@@ -172,7 +195,6 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	fresh := !anyView(views, isInSet) // there is no move yet, or its endpoints are no longer configured
 	stays := func(v *endpointView) bool { return v.eligible && v.health != policy.Down && (v.inSet || fresh) }
 	keptOrReady := func(v *endpointView) bool { return stays(v) || v.eligible && v.health == policy.Up && v.ready }
-	up := func(v *endpointView) bool { return v.eligible && v.health == policy.Up }
 	// An endpoint that returned and failed again within a day is not tried while it is unknown.
 	downIn := anyView(views, func(v *endpointView) bool { return v.inSet && v.eligible })
 	unknown := func(v *endpointView) bool {
@@ -183,7 +205,7 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 		// The last move found no endpoint up. Its set then stays until an endpoint is up, or until
 		// all of its endpoints are down and another may be up.
 		stays = func(*endpointView) bool { return false }
-		keptOrReady = up
+		keptOrReady = isUp
 		if anyView(views, isInService) {
 			unknown = stays
 		}
@@ -193,7 +215,7 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	// If the place has some, but fewer than min_healthy, the endpoint still waits. Otherwise, the
 	// hold would never apply to a flapping endpoint.
 	inService := in.placesInService(views)
-	upElsewhere := func(v *endpointView) bool { return up(v) && (keptOrReady(v) || !inService[v.place]) }
+	upElsewhere := func(v *endpointView) bool { return isUp(v) && (keptOrReady(v) || !inService[v.place]) }
 	keptInPlace := keptOrReady
 	if at := in.currentPlace(views); in.Steer == policy.Failover && at < len(in.places) && !wasNone {
 		keptInPlace = func(v *endpointView) bool { return keptOrReady(v) && v.place == at } // no other place is better
@@ -206,14 +228,14 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 		{keptOrReady, least, ""},
 		{upElsewhere, least, ""},
 		{keptInPlace, 1, "no site has min_healthy of its endpoints up"},
-		{up, 1, "no site has min_healthy of its endpoints up"},
+		{isUp, 1, "no site has min_healthy of its endpoints up"},
 		{unknown, 1, "no endpoint is up, so unknown ones are tried"},
 	} {
 		set, ok := in.pickPlaces(views, pass.ok, pass.least)
 		if !ok {
 			continue
 		}
-		ch := choice{set: set, why: pass.why, ramp: make([]bool, len(views))}
+		ch := choice{set: set, family: views[0].family, why: pass.why, ramp: make([]bool, len(views))}
 		if i == 0 && !fresh && !wasNone {
 			s.addRamps(in, c, views, stays, &ch)
 		}
@@ -221,7 +243,7 @@ func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
 	}
 	ch := choice{set: filterViews(views, isInSet), noneUp: true, ramp: make([]bool, len(views))}
 	if !anyView(views, isEligible) { // nothing to choose from: the last set stays
-		ch.noneUp = wasNone
+		ch.noneUp, ch.family = wasNone, c.family()
 		return ch
 	}
 	if fresh {
@@ -315,6 +337,9 @@ func anyView(views []endpointView, f func(*endpointView) bool) bool {
 
 func isEligible(v *endpointView) bool { return v.eligible }
 func isInSet(v *endpointView) bool    { return v.inSet }
+
+// isUp reports whether an endpoint is eligible and up.
+func isUp(v *endpointView) bool { return v.eligible && v.health == policy.Up }
 
 // isInService reports whether an endpoint is in the set, eligible and not down.
 func isInService(v *endpointView) bool { return v.inSet && v.eligible && v.health != policy.Down }

@@ -153,8 +153,7 @@ func onlySite(sites []policy.SiteID) policy.SiteID {
 // worksAt reports whether a service has an endpoint at a site that is not down.
 func (s *State) worksAt(in *serviceInfo, site policy.SiteID) bool {
 	return slices.ContainsFunc(in.eps, func(ep endpointInfo) bool {
-		health, _ := s.bestHealth(&ep)
-		return slices.Contains(ep.sites, site) && health != policy.Down
+		return slices.Contains(ep.sites, site) && !s.isDead(&ep)
 	})
 }
 

@@ -152,7 +152,7 @@ func (s *State) fallbackProblem(in *serviceInfo, e int, b bound) string {
 		return in.endpointName(e) + ", which is outside the active metro"
 	}
 	if health, _ := s.bestHealth(ep); health != policy.Up {
-		return fmt.Sprintf("%s, which is %s", in.endpointName(e), health)
+		return fmt.Sprintf("%s, which is %s", in.endpointName(e), s.bestHealthText(ep))
 	}
 	return ""
 }

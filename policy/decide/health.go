@@ -23,8 +23,14 @@ func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
 
 // checkedHealth returns the health of an endpoint at one of its sites, without its routes. It is down
 // if the site, the member of its database or any of its targets is down, and up if all of them are up.
-// With AnyUp, the best target counts.
+// With AnyUp, the best target of each family counts.
 func (s *State) checkedHealth(at endpointAtSite) (policy.HealthState, time.Time) {
+	if at.families != nil {
+		var h combinedHealth
+		h.state, h.since = s.checkedHealth(at.over(policy.IPv4))
+		h.require(s.checkedHealth(at.over(policy.IPv6)))
+		return h.state, h.since
+	}
 	h := s.siteHealth(at.site)
 	member, since, _ := s.memberHealth(at)
 	h.require(member, since)

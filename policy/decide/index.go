@@ -69,6 +69,7 @@ type serviceInfo struct {
 	checkSets  []int          // of the endpoints in that order: indexes in index.checkSets
 	epOf       map[policy.EndpointID]int
 	metro      policy.MetroID // metro of the first production endpoint
+	dualStack  bool           // an endpoint has addresses of both families
 }
 
 type endpointInfo struct {
@@ -84,12 +85,13 @@ type endpointInfo struct {
 
 type endpointAtSite struct {
 	site       int
-	targets    []int          // -1 if the target is not configured; its health is then unknown
-	anyUp      bool           // a target that is up is sufficient
-	unresolved bool           // its host has no address yet
-	database   string         // that the service follows; "" if there is none
-	routes     []int          // of its addresses that nodes of the site announce
-	announcers []policy.Scope // these nodes; nil without routes
+	targets    []int            // -1 if the target is not configured; its health is then unknown
+	anyUp      bool             // a target that is up is sufficient
+	unresolved bool             // its host has no address yet
+	database   string           // that the service follows; "" if there is none
+	routes     []int            // of its addresses that nodes of the site announce
+	announcers []policy.Scope   // these nodes; nil without routes
+	families   []endpointAtSite // its parts for IPv4 and IPv6; nil if it has one family
 }
 
 func newIndex(cfg *policy.Config) *index {
@@ -120,6 +122,7 @@ func newIndex(cfg *policy.Config) *index {
 		x.vipServices = x.byVIP()
 	}
 	x.addRoutes()
+	x.addFamilies()
 	x.addCheckSets()
 	for _, r := range cfg.Rules {
 		if r.Service == "" {

@@ -122,7 +122,7 @@ func (st *step) nextMove(in *serviceInfo, svc int, b bound, c chain, views []end
 		return nil
 	}
 	next := &policy.Move{
-		Service: in.ID, Epoch: b.stamp, Set: set, NoneUp: ch.noneUp,
+		Service: in.ID, Epoch: b.stamp, Set: set, NoneUp: ch.noneUp, Family: ch.family,
 		Cause: "the newest move can't be decoded, so the previous one applies again", Start: st.now, History: history,
 	}
 	if differs {
@@ -157,7 +157,7 @@ func sameMove(a, b *policy.Move) bool {
 
 // sameSet reports whether two moves have the same number and set.
 func sameSet(a, b *policy.Move) bool {
-	return a != nil && b != nil && a.Number == b.Number && a.NoneUp == b.NoneUp && slices.Equal(a.Set, b.Set)
+	return a != nil && b != nil && a.Number == b.Number && a.NoneUp == b.NoneUp && a.Family == b.Family && slices.Equal(a.Set, b.Set)
 }
 
 // logFollowedMove logs a move of another node, or the withdrawal of a move that this node had not
@@ -222,6 +222,9 @@ func moveSubject(in *serviceInfo, b bound) string {
 
 // needsMove reports whether a choice requires a new move. History that merely expired does not.
 func (st *step) needsMove(in *serviceInfo, c chain, ch choice, history []policy.EndpointHistory) bool {
+	if ch.family != c.move.Family {
+		return true
+	}
 	// An endpoint that is no longer configured leaves the set, so that it does not reappear with
 	// its configuration.
 	if set := in.configuredIDs(c.move.Set); ch.noneUp != c.move.NoneUp || len(set) != len(c.move.Set) || !slices.Equal(set, in.endpointIDs(ch.set)) {
@@ -361,6 +364,12 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 	if ch.noneUp {
 		parts = append(parts, "no endpoint is up")
 	}
+	switch {
+	case ch.family != policy.AllFamilies:
+		parts = append(parts, "only the health over "+string(ch.family)+" counts")
+	case c.family() != policy.AllFamilies && !ch.noneUp:
+		parts = append(parts, "both IP families count again")
+	}
 	if ch.why != "" {
 		parts = append(parts, ch.why)
 	}
@@ -368,7 +377,7 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 		v, name := &views[e], in.endpointName(e)
 		switch {
 		case ch.noneUp && v.eligible && v.health == policy.Down:
-			parts = append(parts, name+" is down"+words.Prefix(": ", st.endpointDownReason(in, e)))
+			parts = append(parts, name+" is down"+words.Prefix(": ", st.endpointDownReason(in, e, v)))
 		case v.inSet && !ch.set[e]:
 			parts = append(parts, name+st.leaveReason(in, e, v))
 			if v.eligible && v.health == policy.Down && slices.ContainsFunc(history, func(m policy.EndpointHistory) bool { return m.Endpoint == in.eps[e].ID && m.SiteLoss }) {
@@ -411,7 +420,7 @@ func (st *step) moveReason(in *serviceInfo, c chain, views []endpointView, ch ch
 		v := &views[e]
 		switch {
 		case v.inSet && !ch.set[e] && v.eligible && v.health == policy.Down:
-			return policy.MoveFailover, st.endpointDownReason(in, e)
+			return policy.MoveFailover, st.endpointDownReason(in, e, v)
 		case v.inSet && !ch.set[e] && !v.eligible:
 			return "", "" // an operator order
 		case !v.inSet && ch.set[e]:
@@ -439,7 +448,7 @@ func (st *step) leaveReason(in *serviceInfo, e int, v *endpointView) string {
 	case !v.eligible:
 		return " leaves: it is not eligible"
 	case v.health == policy.Down:
-		return " is down" + words.Prefix(": ", st.endpointDownReason(in, e))
+		return " is down" + words.Prefix(": ", st.endpointDownReason(in, e, v))
 	}
 	return " leaves: another endpoint is preferred"
 }
@@ -458,12 +467,25 @@ func (st *step) enterReason(in *serviceInfo, e int, v *endpointView, c chain, ch
 	if freed, drain := st.orders.undrainedAt(in, &in.eps[e]); !left.IsZero() && freed.After(left) {
 		how += fmt.Sprintf(", since the drain %s ended at %s", drain, freed.UTC().Format(time.DateTime))
 	}
-	return " is " + v.health.String() + how
+	return " is " + v.healthText() + how
 }
 
-// endpointDownReason returns the reason of the first failed check of an endpoint, or "".
-func (s *State) endpointDownReason(in *serviceInfo, e int) string {
-	for _, at := range in.eps[e].at {
+// endpointDownReason returns why an endpoint is down, or "". It names the family if the
+// other is up.
+func (s *State) endpointDownReason(in *serviceInfo, e int, v *endpointView) string {
+	switch {
+	case v.ipv4 == policy.Down && v.ipv6 == policy.Up:
+		return "only IPv4 fails" + words.Prefix(": ", s.downReasonOver(policy.IPv4, in.eps[e].at))
+	case v.ipv6 == policy.Down && v.ipv4 == policy.Up:
+		return "only IPv6 fails" + words.Prefix(": ", s.downReasonOver(policy.IPv6, in.eps[e].at))
+	}
+	return s.downReasonOver(v.family, in.eps[e].at)
+}
+
+// downReasonOver returns the reason of the first failed check of an endpoint over a family, or "".
+func (s *State) downReasonOver(f policy.Family, sites []endpointAtSite) string {
+	for _, at := range sites {
+		at = at.over(f)
 		for _, k := range s.ix.siteRequirements[at.site] {
 			if s.requirementHealth[k].state == policy.Down {
 				return "site " + string(s.ix.sites[at.site].ID) + " is down, " + s.targetReason(s.ix.requirements[k].target)
@@ -504,5 +526,5 @@ func (in *serviceInfo) setText(c chain) string {
 	if c.move.NoneUp {
 		text += ", none up"
 	}
-	return text
+	return text + words.Prefix(", for ", string(c.move.Family))
 }

@@ -133,7 +133,7 @@ func (s *State) drainsLast(after *State) []*policy.Refusal {
 		if r := after.mainBound(after.orders, svc).role; r != nil && len(r.Sites) > 0 && after.orders.drained[policy.SiteScope(r.Sites[0])] != nil {
 			continue // the rule primary applies to the drain of its site
 		}
-		had, has := s.healthyCount(svc), after.healthyCount(svc)
+		had, has := s.healthyCounts(after, svc)
 		removesAll := after.eligibleCount(svc) == 0 && s.eligibleCount(svc) > 0
 		text := "the order would remove the last healthy endpoint of service %s%s"
 		switch {

@@ -325,7 +325,7 @@ func (s *State) answerWarnings(in *serviceInfo, v *override) []string {
 			continue
 		}
 		if health, _ := s.bestHealth(ep); health != policy.Up {
-			list = append(list, fmt.Sprintf("%s of service %s is %s", in.endpointName(e), in.ID, health))
+			list = append(list, fmt.Sprintf("%s of service %s is %s", in.endpointName(e), in.ID, s.bestHealthText(ep)))
 		}
 		if s.orders.inactiveBy(in, ep) != nil {
 			list = append(list, fmt.Sprintf("%s of service %s receives no traffic: %s", in.endpointName(e), in.ID, s.inactiveReason(in, e)))

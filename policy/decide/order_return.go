@@ -117,7 +117,7 @@ func returnObstacle(v endpointView) string {
 	case !v.eligible:
 		return "can't return: it is outside the active metro"
 	case v.health != policy.Up:
-		return "can't return: it is " + v.health.String()
+		return "can't return: it is " + v.healthText()
 	case !v.preferred:
 		return "does not wait for its return: a preferred endpoint is in service"
 	}

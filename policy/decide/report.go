@@ -166,11 +166,13 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 	for _, e := range in.preference {
 		ep, v := &in.eps[e], &views[e]
 		st := policy.EndpointStatus{
-			Endpoint: ep.ID, Weight: ep.Weight, Health: v.health, Since: v.since, Eligible: v.eligible, InSet: v.inSet,
+			Endpoint: ep.ID, Weight: ep.Weight, Eligible: v.eligible, InSet: v.inSet,
 			Sites: ep.sites, Addresses: ep.addressTexts, Host: ep.hostStatus(), AnyUp: ep.at[0].anyUp,
 		}
-		if !v.inBound && v.inactiveReason == "" { // still show its health
-			st.Health, st.Since = s.bestHealth(ep)
+		st.Health, st.Since = s.shownHealth(in, ep.over(policy.IPv4), b)
+		if in.dualStack {
+			ipv6, since := s.shownHealth(in, ep.over(policy.IPv6), b)
+			st.IPv6 = s.ipv6Status(st.Health, ipv6, since, ep.at...)
 		}
 		if percent := s.rampPercent(in, c.history(ep.ID)); v.inSet && percent < 100 {
 			st.Percent = percent
@@ -179,6 +181,16 @@ func (s *State) endpointStatus(in *serviceInfo, b bound, c chain, views []endpoi
 		list = append(list, st)
 	}
 	return list
+}
+
+// shownHealth returns the health of an endpoint within a bound, or else that at its best site.
+func (s *State) shownHealth(in *serviceInfo, ep *endpointInfo, b bound) (policy.HealthState, time.Time) {
+	var v endpointView
+	s.viewEndpoint(in, ep, b, &v)
+	if !v.inBound && v.inactiveReason == "" {
+		return s.bestHealth(ep)
+	}
+	return v.health, v.since
 }
 
 // checkResults are the fields of a policy.EndpointStatus that can change with each health check.
@@ -205,22 +217,28 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 		if _, _, why := s.memberHealth(at); why != "" {
 			details = append(details, why)
 		}
-		noRoute := ""
 		if health, why := s.routeHealth(at); health != policy.Up {
-			if details = append(details, why); health == policy.Down {
-				noRoute = why
-			}
+			details = append(details, why)
+		}
+		noRoute := ""
+		if health, why := s.routeHealth(at.over(policy.IPv4)); health == policy.Down {
+			noRoute = why
 		}
 		first := len(r.targets)
 		for _, t := range at.targets {
 			if t >= 0 {
 				target := targetStatus(t)
+				target.Family = at.onlyFamily(t)
 				r.targets, details = append(r.targets, target), append(details, target.Detail)
 			}
 		}
 		if len(sites) > 1 {
-			health, since := s.healthAt(at)
-			r.bySite = append(r.bySite, policy.EndpointSiteStatus{Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp, NoRoute: noRoute})
+			health, since := s.healthAt(at.over(policy.IPv4))
+			ipv6, ipv6Since := s.healthAt(at.over(policy.IPv6))
+			r.bySite = append(r.bySite, policy.EndpointSiteStatus{
+				Site: site, Health: health, Since: since, Targets: slices.Clone(r.targets[first:]), AnyUp: at.anyUp, NoRoute: noRoute,
+				IPv6: s.ipv6Status(health, ipv6, ipv6Since, at),
+			})
 		} else {
 			r.noRoute = noRoute
 		}

@@ -117,7 +117,7 @@ func failedReturns(m policy.EndpointHistory, now time.Time) int {
 
 // isPreferred reports whether an endpoint would be chosen if its return policy allowed it.
 func (in *serviceInfo) isPreferred(e int, views []endpointView) bool {
-	return in.Steer != policy.Failover || views[e].chosen || in.eps[e].place <= in.currentPlace(views)
+	return in.Steer != policy.Failover || views[e].chosen || views[e].complete || in.eps[e].place <= in.currentPlace(views)
 }
 
 // currentPlace returns the place that a failover service is answered with: the most preferred place

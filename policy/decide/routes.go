@@ -303,10 +303,7 @@ func (s *State) pinnedNames(svc int, a netip.Addr) (list []string) {
 		if o == nil {
 			continue
 		}
-		replaces := func(ep endpointInfo) bool {
-			health, _ := s.bestHealth(&ep)
-			return ep.inSite(o.site) && health != policy.Down
-		}
+		replaces := func(ep endpointInfo) bool { return ep.inSite(o.site) && !s.isDead(&ep) }
 		if slices.Contains(o.Addresses, a) || o.site >= 0 && in.eps[in.endpointAt(a)].inSite(o.site) && !slices.ContainsFunc(in.eps, replaces) {
 			list = append(list, name)
 		}

@@ -26,7 +26,7 @@ func (s *State) configuredRules(after *State) []*policy.Refusal {
 		if !ok {
 			continue
 		}
-		if had, has := s.healthyCount(svc), after.healthyCount(svc); has < r.AtLeast && has < had {
+		if had, has := s.healthyCounts(after, svc); has < r.AtLeast && has < had {
 			list = append(list, &policy.Refusal{
 				Rule: r.Name, Bypassable: true,
 				Text: fmt.Sprintf("service %s would have %s in service, expected at least %d (now %d)",
@@ -57,7 +57,7 @@ func (s *State) otherEndpoints(svc int) string {
 	b := s.mainBound(s.orders, svc)
 	var parts []string
 	for e, v := range s.viewEndpoints(svc, b, s.svcs[svc].main) {
-		why := v.health.String()
+		why := v.healthText()
 		switch {
 		case v.inactiveReason != "":
 			why = v.inactiveReason
@@ -80,13 +80,24 @@ func (s *State) eligibleCount(svc int) int {
 	return n
 }
 
+// healthyCounts returns healthyCount before and after an order, over the best families that work
+// before it. So an endpoint with one family is no replacement for an endpoint with both.
+func (s *State) healthyCounts(after *State, svc int) (had, has int) {
+	for _, f := range familyOrder {
+		if had, has = s.healthyCount(svc, f), after.healthyCount(svc, f); had > 0 {
+			break
+		}
+	}
+	return had, has
+}
+
 // healthyCount returns the number of healthy endpoints that can be answered for a service. It is
 // that of the name with the fewest, because overrides can differ by name.
-func (s *State) healthyCount(svc int) int {
+func (s *State) healthyCount(svc int, f policy.Family) int {
 	in := &s.ix.services[svc]
 	least := -1
 	for n := range in.Names {
-		count := s.healthyCountWith(svc, s.overrideFor(svc, n, nil))
+		count := s.healthyCountWith(svc, f, s.overrideFor(svc, n, nil))
 		if least < 0 || count < least {
 			least = count
 		}
@@ -94,13 +105,13 @@ func (s *State) healthyCount(svc int) int {
 	return max(least, 0)
 }
 
-func (s *State) healthyCountWith(svc int, v *override) int {
+func (s *State) healthyCountWith(svc int, f policy.Family, v *override) int {
 	in := &s.ix.services[svc]
 	count := 0
 	if v != nil && v.site < 0 {
 		for _, a := range v.Addresses {
 			if e := in.endpointAt(a); e >= 0 {
-				if health, _ := s.bestHealth(&in.eps[e]); health == policy.Up {
+				if health, _ := s.bestHealth(in.eps[e].over(f)); health == policy.Up {
 					count++
 				}
 			}
@@ -111,8 +122,8 @@ func (s *State) healthyCountWith(svc int, v *override) int {
 	if v != nil {
 		b, c = bound{override: v}, s.svcs[svc].inOverride[v.Stamp]
 	}
-	for _, view := range s.viewEndpoints(svc, b, c) {
-		if view.eligible && view.health == policy.Up {
+	for _, view := range s.viewOver(f, in, b, c) {
+		if isUp(&view) {
 			count++
 		}
 	}

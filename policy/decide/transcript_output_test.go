@@ -40,7 +40,7 @@ func (s *story) status() {
 	for _, sv := range st.Services {
 		s.say("service %s %s metro=%s move=%d none_up=%v", sv.Service, sv.Steer, sv.ActiveMetro, sv.Move, sv.NoneUp)
 		for _, ep := range sv.Endpoints {
-			s.say("  endpoint %s %v %s (%s) candidate=%v%s in_set=%v", ep.Endpoint, ep.Sites, ep.Health, ep.Detail, ep.Eligible, paren(ep.Why), ep.InSet)
+			s.say("  endpoint %s %v %s (%s) candidate=%v%s in_set=%v", ep.Endpoint, ep.Sites, ep.HealthText(), ep.Detail, ep.Eligible, paren(ep.Why), ep.InSet)
 			for _, at := range ep.BySite {
 				s.say("    %s at %s, checks: %d", at.Health, at.Site, len(at.Targets))
 			}
@@ -108,7 +108,7 @@ func (s *story) explain(f []string) {
 		if c.InSet {
 			mark = ", answered"
 		}
-		s.say("  candidate %s: %s (%s)%s%s", c.Endpoint, c.Health, c.Detail, paren(c.Why), mark)
+		s.say("  candidate %s: %s (%s)%s%s", c.Endpoint, c.HealthText(), c.Detail, paren(c.Why), mark)
 		for _, t := range c.Targets {
 			for _, v := range t.Votes {
 				for _, n := range v.Nodes {

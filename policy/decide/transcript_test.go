@@ -26,7 +26,8 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //
 //	site NAME METRO [standby|witness] [net=PREFIX,...] [require=TARGET,...]
 //	service NAME STEERING [names=N,...] [key=value ...]
-//	endpoint SITE[+SITE] ADDRESS[,ADDRESS] [weight=N] [check=TARGET,...]   of the last service
+//	endpoint SITE[+SITE] ADDRESS[,ADDRESS] [weight=N] [check=TARGET,...] [any]   of the last service
+//	                                a TARGET that is an address has its family; "/" separates those of sites
 //	self SITE                       site of this node; the default is city-a
 //	gate NAME open|closed · assert NAME SERVICE AT_LEAST
 //	start · restart [after DURATION] · reload (with the configuration lines since the last one)
@@ -226,9 +227,11 @@ func (s *story) config(f []string) bool {
 }
 
 func (s *story) target(id string, site policy.SiteID) {
-	s.cfg.Targets[policy.TargetID(id)] = policy.Target{
-		ID: policy.TargetID(id), Site: site, Label: "tcp " + id, Fall: 3, Rise: 3,
+	t := policy.Target{ID: policy.TargetID(id), Site: site, Label: "tcp " + id, Fall: 3, Rise: 3}
+	if _, err := netip.ParseAddr(id); err == nil {
+		t.Address = id
 	}
+	s.cfg.Targets[t.ID] = t
 }
 
 // parse returns the enumeration value with the given name.
@@ -293,9 +296,11 @@ func (s *story) endpoint(plain []string, opt map[string]string) {
 	}
 	checks := list(opt["check"])
 	for i, site := range strings.Split(plain[1], "+") {
-		at := policy.EndpointSite{Site: policy.SiteID(site)}
+		at := policy.EndpointSite{Site: policy.SiteID(site), AnyUp: slices.Contains(plain, "any")}
 		mine := checks
-		if len(checks) > 0 && strings.Contains(plain[1], "+") { // one check per site that shares the address
+		if bySite := strings.Split(opt["check"], "/"); len(bySite) > 1 {
+			mine = list(bySite[i])
+		} else if len(checks) > 0 && strings.Contains(plain[1], "+") { // one check per site that shares the address
 			mine = checks[i : i+1]
 		}
 		for _, c := range mine {

@@ -38,8 +38,12 @@ func (s *State) downReason(a netip.Addr, site int) string {
 		in := &s.ix.services[svc]
 		ep := &in.eps[in.endpointAt(a)]
 		i := slices.IndexFunc(ep.at, func(at endpointAtSite) bool { return at.site == site })
+		if i < 0 {
+			continue
+		}
+		ep = ep.over(s.routedFamily(svc, ep, i, before == ""))
 		elsewhere := s.servesElsewhere(svc, ep, site, before == "")
-		if i < 0 || !elsewhere && (len(ep.at) > 1 || in.Follows.Database != "") {
+		if !elsewhere && (len(ep.at) > 1 || in.Follows.Database != "") {
 			continue
 		}
 		health, why := s.siteHealth(site).state, "site "+string(s.ix.sites[site].ID)+" is down: "+s.failedRequirements(site)
@@ -52,6 +56,18 @@ func (s *State) downReason(a netip.Addr, site int) string {
 		}
 	}
 	return ""
+}
+
+// routedFamily returns the first of familyOrder in which an endpoint works at its site i, or
+// elsewhere. All its VIPs follow that family, so that their routes prefer the same sites.
+func (s *State) routedFamily(svc int, ep *endpointInfo, i int, sure bool) policy.Family {
+	for _, f := range familyOrder {
+		here, _ := s.healthAt(ep.at[i].over(f))
+		if here == policy.Up || s.servesElsewhere(svc, ep.over(f), ep.at[i].site, sure) {
+			return f
+		}
+	}
+	return policy.AllFamilies
 }
 
 // servesElsewhere reports whether a shared VIP works at another site, whose member has the role if the
