@@ -2,6 +2,7 @@ package dnssec
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -75,6 +76,38 @@ func TestSecondaryFollowsAnOrderWithoutQuorum(t *testing.T) {
 	died := time.Now()
 	testkit.Eventually(t, n.Answers(knot, "www."+Zone, lbR))
 	t.Logf("the secondary has followed after %v", time.Since(died))
+}
+
+// The node still counts the last votes of the others when it takes the order.
+func TestSecondaryFollowsAnOrderAtTheStartOfAPartition(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	for name, cut := range map[string]int{"writer": 0, "other-node": 2} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := NewNetwork(t)
+			c, _ := startWithKnot(n, n.NewKey("ED25519"))
+			node := c.Nodes[cut]
+			testkit.Eventually(t, prints(node, "Quorum: 3 of 3 sites", "status"))
+			blackhole(n, "add", NodeAddresses()[cut])
+			out, _ := node.Run("override", "set", "www."+Zone, lbR, "--reason", "test") // partially applied
+			t.Log(out)
+			testkit.Eventually(t, prints(node, "quorum-lost", "alarm", "list", "-o", "json"))
+
+			// The others have the last word at the secondary, and then die.
+			others := slices.Delete(slices.Clone(c.Nodes), cut, cut+1)
+			n.Write(map[string]string{"shop.zone": ZoneFile(2, "new A 192.0.2.1")})
+			for _, other := range others {
+				_, err := other.Run("zone", "reload", Zone)
+				n.must(err)
+			}
+			testkit.Eventually(t, n.Answers(knot, "new."+Zone, "192.0.2.1"))
+			for _, other := range others {
+				other.Kill()
+			}
+			testkit.Eventually(t, n.Answers(knot, "www."+Zone, lbR))
+		})
+	}
 }
 
 func TestIsolatedNodeLeavesTheSecondaryAlone(t *testing.T) {

@@ -25,6 +25,11 @@ type primary struct {
 	content  content       // at the last step
 	changed  time.Duration // when that was new
 	hadOrder bool          // see zone.proposed
+
+	// See zone.followOrders.
+	orders        uint64
+	ordersChanged time.Duration
+	hadQuorum     bool
 }
 
 func newPrimary(n *node) *primary {
@@ -81,6 +86,7 @@ func (n *node) publish() {
 	}
 	c := n.SerialCluster(words.Each(n.w.nodes, func(other *node) policy.NodeID { return other.id }))
 	c.Reports = p.reports
+	n.w.zone.followOrders(n, c)
 	var newest serial.Version
 	if s, ok := n.Replica.Get(policy.EntryKey{Kind: policy.KindSerial, Key: zoneName}); ok {
 		newest = serial.VersionOf(s.Entry)

@@ -43,7 +43,8 @@ func (c content) identify() serial.Content {
 //	S1  No serial has two contents, unless its author has lost its disk.
 //	S2  No IXFR starts from another content than the secondary has.
 //	S3  After the heal, all nodes transfer the same version, and all secondaries have it.
-//	S4  A node without quorum writes no version, unless it has an order that was given without quorum.
+//	S4  A node without quorum writes no version, unless it has an order that was given
+//	    without quorum, or just before its loss.
 //	S5  At rest, a secondary has the answers of a side that it reaches and that has quorum or such an order.
 type zone struct {
 	w           *World

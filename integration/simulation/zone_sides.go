@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/zones/serial"
 )
 
 const (
@@ -15,18 +16,54 @@ const (
 	sameAnswer = 5 * time.Second
 )
 
+// orderKinds has the kinds of the simulated orders that change answers without quorum.
+var orderKinds = []policy.Kind{policy.KindOverride, policy.KindDrain, policy.KindActiveMetro, policy.KindSiteLost}
+
 func hasQuorum(n *node) bool {
 	quorum, _ := n.State.Reach()
 	return quorum
 }
 
+// isCutOff reports whether a node reaches no majority of the sites, even if it still has quorum.
+func (z *zone) isCutOff(n *node) bool {
+	sites := map[policy.SiteID]bool{}
+	for _, other := range z.w.nodes {
+		sites[other.site] = sites[other.site] || other.life != nil && z.w.net.passes(n.place, other.place)
+	}
+	reached := 0
+	for _, is := range sites {
+		if is {
+			reached++
+		}
+	}
+	return reached <= len(sites)/2
+}
+
 // ordered notes the entries of an order that a node has just applied.
 func (z *zone) ordered(n *node, entries []policy.Entry, changedAnswers bool) {
 	for _, e := range entries {
-		if !hasQuorum(n) {
+		if !hasQuorum(n) || z.w.check.s.Sides && z.isCutOff(n) {
 			z.alone[e.Stamp] = changedAnswers
 		}
 	}
+}
+
+// followOrders notes the orders that a node got shortly before it lost quorum. The majority may
+// lack them, so they may reach the secondaries, but need not.
+func (z *zone) followOrders(n *node, c serial.Cluster) {
+	p := n.primary
+	if c.Orders != p.orders {
+		p.orders, p.ordersChanged = c.Orders, z.w.now
+	}
+	const step = time.Second // the node notices the end of that time at its next step
+	if p.hadQuorum && !c.Quorum && z.w.now-p.ordersChanged <= 2*c.VoteTTL+step {
+		for s := range n.Replica.Entries() {
+			if _, known := z.alone[s.Entry.Stamp]; !known && slices.Contains(orderKinds, s.Entry.Kind) {
+				z.alone[s.Entry.Stamp] = false
+			}
+		}
+	}
+	p.hadQuorum = c.Quorum
 }
 
 // hasOrder reports whether a node has an order that was given without quorum, and whether such an order has

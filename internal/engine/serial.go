@@ -20,6 +20,7 @@ func (e *Engine) SerialCluster(nodes []policy.NodeID) serial.Cluster {
 		Split: len(reachable) < len(nodes), Rejoined: e.Rejoined(),
 	}
 	c.Quorum, c.Unreachable = e.State.Reach()
+	c.Shared, c.VoteTTL = e.State.SharesAnswers(), e.State.VoteTTL()
 	var newest policy.Stamp
 	for s := range e.Replica.Entries(steering...) {
 		c.Orders += uint64(s.Entry.Stamp.Wall) + uint64(s.Entry.Stamp.Logical)

@@ -324,7 +324,7 @@ func (st *step) wholeSiteLost(ep *endpointInfo) bool {
 // siteLossWindow is the time after an endpoint left in which its whole site can still be found
 // lost. When the load balancers of a failed site are found down, the last votes of its nodes are
 // still valid.
-func (s *State) siteLossWindow() time.Duration { return 2 * s.voteTTL() }
+func (s *State) siteLossWindow() time.Duration { return 2 * s.VoteTTL() }
 
 // siteUnreachable reports whether a site has nodes and none of them is reachable. Exposed nodes do
 // not count.

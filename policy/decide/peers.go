@@ -56,7 +56,8 @@ type targetLists struct {
 	requested map[[32]byte]time.Time
 }
 
-func (s *State) voteTTL() time.Duration { return cmp.Or(s.ix.cfg.VoteTTL, defaultVoteTTL) }
+// VoteTTL returns the time after which a vote expires.
+func (s *State) VoteTTL() time.Duration { return cmp.Or(s.ix.cfg.VoteTTL, defaultVoteTTL) }
 
 // TargetList returns the targets of this node's votes, in order. Peers with another configuration
 // request it.
@@ -124,7 +125,7 @@ func (st *step) receiveVote(n int, v Vote) {
 		st.peersChanged = true
 		st.logChange("node", string(v.Node), "unreachable", "reachable", "")
 	}
-	st.voteExpiry = sooner(st.voteExpiry, st.now.Add(st.voteTTL()))
+	st.voteExpiry = sooner(st.voteExpiry, st.now.Add(st.VoteTTL()))
 	switch {
 	case !v.Isolated:
 		p.isolatedSince = time.Time{}
@@ -243,13 +244,13 @@ func (st *step) expireVotes() {
 		if n == st.ix.self || !p.reachable {
 			continue
 		}
-		if at := p.lastVoteAt.Add(st.voteTTL()); st.now.Before(at) {
+		if at := p.lastVoteAt.Add(st.VoteTTL()); st.now.Before(at) {
 			st.voteExpiry = sooner(st.voteExpiry, at)
 			continue
 		}
 		p.reachable, p.since = false, st.now
 		st.peersChanged = true
-		st.logChange("node", string(st.ix.nodes[n].ID), "reachable", "unreachable", fmt.Sprintf("no vote for %v", st.voteTTL()))
+		st.logChange("node", string(st.ix.nodes[n].ID), "reachable", "unreachable", fmt.Sprintf("no vote for %v", st.VoteTTL()))
 		st.recountVoted(p.states, nil)
 		if site := st.ix.nodes[n].site; site >= 0 {
 			// Endpoints that left shortly before may turn out to be lost with their whole site.

@@ -107,6 +107,21 @@ func (s *State) Reach() (quorum bool, unreachable []policy.SiteID) {
 	return s.votingSiteCount == 0 || s.reachableSiteCount() >= s.quorumSize(), unreachable
 }
 
+// SharesAnswers reports whether more than half of the voting sites have a reachable node with the
+// answers of this node.
+func (s *State) SharesAnswers() bool {
+	same := func(n int) bool {
+		return n == s.ix.self || s.peers[n].reachable && s.peers[n].vote.Digest == [8]byte(s.rev.Digest[:8])
+	}
+	sites := 0
+	for site, voting := range s.votingSites {
+		if voting && slices.ContainsFunc(s.ix.voters[site], same) {
+			sites++
+		}
+	}
+	return s.votingSiteCount == 0 || sites >= s.quorumSize()
+}
+
 // contactGrace is the time after a start in which missing votes are expected.
 const contactGrace = 3 * time.Second
 

@@ -174,7 +174,7 @@ func (st *step) awaitsRoute(h combinedHealth) bool {
 // awaitsAnnouncers reports whether this node is cut off itself, or was so just now. After a partition,
 // its peers become reachable one by one, and the last of them has not failed.
 func (st *step) awaitsAnnouncers() bool {
-	return !st.quorum || st.waitForRoutes(st.routes.quorumSince.Add(st.voteTTL()))
+	return !st.quorum || st.waitForRoutes(st.routes.quorumSince.Add(st.VoteTTL()))
 }
 
 // waitForRoutes reports whether a time is in the future, and then asks for a tick.

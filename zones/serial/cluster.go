@@ -16,6 +16,10 @@ type Cluster struct {
 	Ready   []policy.NodeID
 	Reports map[policy.NodeID]Report // the last report of each reachable node, also of Self
 	Quorum  bool                     // Self reaches most of the voting sites
+	// Shared is set if most of the voting sites have voted with the answers of Self.
+	Shared bool
+	// VoteTTL is the time for which Quorum stays set after the start of a partition.
+	VoteTTL time.Duration
 	// Unreachable has the voting sites that Self does not reach.
 	Unreachable []policy.SiteID
 	// Split is set if a node is unreachable. It may still write versions for the same secondaries.

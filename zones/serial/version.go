@@ -17,7 +17,7 @@ type Version struct {
 	Written time.Time // by the clock of its author; zero until it is stored
 	Answers uint64    // see Content
 	// Bids is the number of times that a node without quorum may still outbid a secondary with a higher
-	// serial. It is 0 unless the version follows from an order that was given without quorum.
+	// serial. It is 0 unless the version follows from an order that the majority may lack.
 	Bids uint8
 }
 

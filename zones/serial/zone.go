@@ -27,7 +27,7 @@ type Zone struct {
 
 	started         bool
 	orders, answers uint64    // their checksums at the last step with a content
-	ordered         bool      // an order without quorum has changed the answers, and no version has them yet
+	ordered         time.Time // when an order changed the answers that may need bids; zero if there is none
 	frozen          bool      // the node may write no version, for lack of quorum
 	withheld        time.Time // since when it has another content than newest for that reason; zero if it has not
 }
@@ -58,7 +58,7 @@ func (z *Zone) Step(c Cluster, newest Version, own Content, now time.Time) Effec
 	}
 	changed := newest.Number != z.newest.Number
 	z.newest = newest
-	z.followOrders(c, own)
+	z.followOrders(c, own, now)
 	z.frozen = !c.Quorum && z.bids() == 0
 	z.withheld = lasting(z.withheld, z.frozen && !fx.Transfer && own.Digest != [32]byte{}, now)
 	interval := askInterval
@@ -85,9 +85,9 @@ func (z *Zone) Step(c Cluster, newest Version, own Content, now time.Time) Effec
 // Stored records that the disk has stored or rejected the version of Effects.Write.
 func (z *Zone) Stored() { z.storing = false }
 
-// followOrders notices an order without quorum that changes the answers. A node that waits for peers has
-// no content, and compares its first one with the newest version.
-func (z *Zone) followOrders(c Cluster, own Content) {
+// followOrders notices an order that changes the answers. A node that waits for peers has no
+// content, and compares its first one with the newest version.
+func (z *Zone) followOrders(c Cluster, own Content, now time.Time) {
 	if !z.started {
 		z.started, z.orders = true, c.Orders
 	}
@@ -96,7 +96,24 @@ func (z *Zone) followOrders(c Cluster, own Content) {
 	}
 	changed := c.OwnOrder && c.Orders != z.orders && own.Answers != cmp.Or(z.answers, z.newest.Answers)
 	z.orders, z.answers = c.Orders, own.Answers
-	z.ordered = (z.ordered || changed) && !c.Quorum && own.Answers != z.newest.Answers
+	if changed {
+		z.ordered = now
+	}
+	if z.orderIsSafe(c, now) {
+		z.ordered = time.Time{}
+	}
+}
+
+// orderIsSafe reports whether the last order needs no further version with bids. Quorum alone is no
+// proof: at the start of a partition, the last votes of the other side still count.
+func (z *Zone) orderIsSafe(c Cluster, now time.Time) bool {
+	inVersion := z.answers == z.newest.Answers
+	if !c.Quorum {
+		return inVersion && z.newest.Bids > 0
+	}
+	// Nodes with another configuration never vote with the same answers.
+	keptQuorum := now.Sub(z.ordered) > 2*c.VoteTTL
+	return inVersion && c.Shared || keptQuorum
 }
 
 // maxBids is the number of times that an order without quorum outbids the versions of other nodes. They
@@ -105,7 +122,7 @@ const maxBids = 60
 
 // bids returns how often this node may still outbid a secondary without quorum.
 func (z *Zone) bids() uint8 {
-	if z.ordered {
+	if !z.ordered.IsZero() {
 		return maxBids
 	}
 	return z.newest.Bids
@@ -122,7 +139,10 @@ func (z *Zone) needsVersion(c Cluster, own Content, now time.Time) bool {
 		return c.Split && c.isCandidate(c.Self, z.name) && current && overtaken && now.Sub(z.overtaken) >= contestInterval
 	}
 	// With quorum the bids end, so that they do not count in a later partition.
-	return !current || overtaken || c.Quorum && z.newest.Bids > 0
+	endsBids := c.Quorum && z.newest.Bids > 0
+	// The version of the order may be from before the loss of quorum.
+	lacksBids := !c.Quorum && !z.ordered.IsZero()
+	return !current || overtaken || endsBids || lacksBids
 }
 
 // propose sets fx.Write, or the time for that if the last version had the same content.

@@ -21,7 +21,7 @@ var (
 
 func clusterOf(self policy.NodeID) Cluster {
 	nodes := []policy.NodeID{"a1", "b1", "c1"}
-	return Cluster{Self: self, Nodes: nodes, Ready: []policy.NodeID{self}, Quorum: true, OwnOrder: true}
+	return Cluster{Self: self, Nodes: nodes, Ready: []policy.NodeID{self}, Quorum: true, OwnOrder: true, VoteTTL: 3 * time.Second}
 }
 
 // zoneWith returns a zone whose secondary has answered with a serial, or has failed if that is 0.
@@ -161,6 +161,38 @@ func TestOnlyAnOrderThatChangesAnswersAllowsVersions(t *testing.T) {
 		}
 		if writes := fx.Write.Number != 0; writes != tc.writes {
 			t.Errorf("%s: found %+v", name, fx.Write)
+		}
+	}
+}
+
+func TestOrderBeforeTheLossOfQuorum(t *testing.T) {
+	for name, tc := range map[string]struct {
+		writer   policy.NodeID // while c1 has quorum
+		shared   bool          // the other sites vote with the answers of the order
+		lossFrom time.Duration
+		bids     uint8 // of the last version
+	}{
+		"the node has written a version":   {"c1", false, 3 * time.Second, maxBids},
+		"the writer is on the other side":  {"a1", false, 3 * time.Second, maxBids},
+		"the writer dies with the order":   {"a1", true, 3 * time.Second, maxBids},
+		"the others have the order":        {"c1", true, 3 * time.Second, 0},
+		"the others always answer unalike": {"c1", false, time.Minute, 0},
+	} {
+		z, c := zoneWith(104), clusterOf("c1")
+		newest := Version{Number: 104, Digest: x, Answers: 1}
+		z.Step(c, newest, Content{Digest: x, Answers: 1}, noon)
+		c.Orders, c.Shared, c.Ready = 2, tc.shared, []policy.NodeID{tc.writer}
+		for passed := time.Duration(0); passed < 2*time.Minute; passed += time.Second {
+			if passed >= tc.lossFrom {
+				c.Quorum, c.Shared, c.Ready = false, false, []policy.NodeID{"c1"}
+			}
+			if v := z.Step(c, newest, Content{Digest: y, Answers: 2}, noon.Add(passed)).Write; v.Number != 0 {
+				newest = v
+				z.Stored()
+			}
+		}
+		if newest.Digest != y || newest.Bids != tc.bids || newest.Number > 110 {
+			t.Errorf("%s: found %+v, expected the answers of the order with %d bids, in at most two versions", name, newest, tc.bids)
 		}
 	}
 }
