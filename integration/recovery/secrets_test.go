@@ -64,6 +64,10 @@ var secretFiles = []secretFile{
 		key: "dns.secondaries.NAME.tsig_file", name: "provider.key", good: `key provider { algorithm hmac-sha256; secret "` + markedKey + `"; };`,
 		malformed: []string{"hmac-sha256:provider:" + markedKey, "key provider { algorithm " + markedKey + "; secret hmac-sha256; };"},
 	},
+	{
+		key: "dns.updates.NAME.tsig_file", name: "acme.key", good: `key acme { algorithm hmac-sha256; secret "` + markedKey + `"; };`,
+		malformed: []string{"hmac-sha256:acme:" + markedKey},
+	},
 	{key: "alarms.URL.url_file", name: "webhook.url", good: "http://{web}/hook/" + markedText, malformed: []string{"http://{web}:x/" + marker}},
 	{key: "stores.NAME.s3.credentials_file", name: "s3.key", good: "pharos " + markedText, malformed: []string{"key: pharos secret: " + marker}},
 	{key: "encryption.key_file", name: "recovery.key", good: markedAge, malformed: []string{" " + markedAge}},
@@ -119,7 +123,8 @@ nodes:
   a1: {site: a, address: 127.0.0.1, public_key: "{public}", roles: [dns, probe, bgp, replicate, plan]}
   b1: {site: b, address: 127.0.0.2, public_key: "{peer}", roles: [probe, plan]}
 api: {listen: ["{address}:8443"], tls: {cert_file: node.crt, key_file: api.key}, tokens_file: tokens}
-dns: {listen: ["127.0.0.1:53"], secondaries: {provider: {addresses: 127.0.0.53, tsig_file: provider.key}}, zones: [{name: shop.example., secondaries: provider, file: shop.zone, dnssec: {keys: [zone]}}]}
+dns: {listen: ["127.0.0.1:53"], secondaries: {provider: {addresses: 127.0.0.53, tsig_file: provider.key}}, zones: [{name: shop.example., secondaries: provider, file: shop.zone, dnssec: {keys: [zone]}}],
+  updates: {acme: {tsig_file: acme.key, txt: _acme-challenge.shop.example.}}}
 bgp: {asn: 65010, vips: [192.0.2.1], sites: {a: {peers: [{address: 127.0.0.179, asn: 65000, password_file: bgp.key, bfd: off}]}}}
 alarms: {webhook: {url_file: webhook.url}, heartbeat: "http://{web}/beat/{marker}", exec: [{bin}/hook], receivers: {chat: {slack: {url_file: webhook.url}}}}
 services:

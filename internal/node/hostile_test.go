@@ -196,6 +196,7 @@ var storedValues = map[policy.Kind][2]string{
 	policy.KindCopyRequest: {"photos", `{"from":""}`},
 	policy.KindAddresses:   {"shop/lb.example", `{"addresses":["","127.0.0.1","fe80::1%eth0","203.0.113.10"]}`},
 	policy.KindSerial:      {"shop.example.", `{"digest":"0"}`},
+	policy.KindText:        {"a/t.shop.example./a1/0", `{"key":"a","name":"t.shop.example.","value":"AP8="}`},
 	policy.KindSent:        {"down/shop", `{"problem":"down","cleared":true}`},
 	policy.KindAudit:       {"a1/7c1f/9", `{"time":"2020-01-01T00:00:00+24:00","what":"order","cut":{"through":8}}`},
 	"of-tomorrow":          {"", "\x00"},
@@ -239,6 +240,7 @@ func FuzzStoredEntry(f *testing.F) {
 		v := storedValues[kind]
 		f.Add(string(kind), v[0], []byte(v[1]), uint64(0), false)
 	}
+	f.Add(string(policy.KindOverride), "name/*.new.SHOP.example", []byte(`{"addresses":["::ffff:192.0.2.2","fe80::1%eth0"],"ttl_ns":-1,"plain":true}`), uint64(0), false)
 	settings, _, err := config.Load("pharos.yaml", config.Options{FS: fstest.MapFS{"pharos.yaml": {Data: []byte(`
 sites: {city-a: {metro: city}, city-b: {metro: city}, remote: {metro: far, role: standby}}
 nodes: {a1: {site: city-a}}
@@ -280,7 +282,7 @@ services:
 		if err != nil {
 			t.Fatal(err)
 		}
-		server.Set(dnsserver.Data{Zones: []*zones.Zone{zone}, Revision: ready.Revision})
+		server.Set(dnsserver.Data{Zones: new(zones.Editor).Apply([]*zones.Zone{zone}, ready.Revision.Records), Revision: ready.Revision})
 		status, stored := e.State.Status(now), []policy.Entry{entry}
 		shown := []any{status, summary.New(status, nil), e.State.Notified(), replication.Directions(stored), promotion.Reports(stored, "orders"), auditPage(cluster.Records(stored), api.AuditQuery{Limit: 1}), auditVerdict(cluster.Verify(stored))}
 		if _, err := json.Marshal(shown); err != nil {
