@@ -94,6 +94,7 @@ var mayImport = map[string][]string{
 	"integration/packages":  {},
 	"integration/systemd":   {"integration/lab/host", "integration/testkit"},
 	"integration/cloud":     {},
+	"integration/checks":    {},
 	"integration/recovery":  {},
 	"integration/stories":   {},
 
@@ -155,6 +156,7 @@ var testsMayImport = map[string][]string{
 	"integration/faults":    {"policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
+	"integration/checks":    {"integration/lab/host"},
 	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
 
 	"integration/machines": {"machine", "machine/nbd", "replication", "replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},

@@ -47,6 +47,7 @@ type httpChecker struct {
 	tls    *tlsClient
 	body   *regexp.Regexp
 	served netip.Addr // the target's address
+	names  Names
 
 	mu   sync.Mutex
 	kept *httpConn // not in use
@@ -54,13 +55,14 @@ type httpChecker struct {
 
 // hop is a request to the configured URL, or to the target of a redirect.
 type hop struct {
-	url     *url.URL
-	host    string // the Host header
-	addr    netip.AddrPort
-	tls     *tls.Config // only of redirects
-	method  string
-	request []byte // as sent
-	read    *http.Request
+	url       *url.URL
+	host      string // the Host header
+	addr      netip.AddrPort
+	tls       *tls.Config // only of redirects to another name
+	elsewhere bool        // a redirect has led away from the target
+	method    string
+	request   []byte // as sent
+	read      *http.Request
 }
 
 // httpConn is a connection that can be asked again until it is old.
@@ -76,7 +78,7 @@ func newHTTPChecker(t Target, files *tlsFiles) (*httpChecker, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &httpChecker{h: h, served: t.Address}
+	c := &httpChecker{h: h, served: t.Address, names: t.Names}
 	if h.Body != "" {
 		if c.body, err = regexp.Compile(h.Body); err != nil {
 			return nil, err
@@ -222,12 +224,19 @@ func (c *httpChecker) attempt(ctx context.Context, n int) result {
 			return c.judge(a, name)
 		}
 		if redirects == c.h.FollowRedirects {
-			return refused(fmt.Sprintf("more than %d redirects from %s", redirects, c.name), "")
+			return refused(fmt.Sprintf("more than %d redirects from %s", redirects, name), "")
 		}
-		if h, err = c.follow(ctx, h, a); err != nil {
+		h, err = c.follow(ctx, h, a)
+		if errors.Is(err, errOtherService) {
+			return success(fmt.Sprintf("%d from %s with a redirect to another service", a.status, name))
+		}
+		if err != nil {
 			return judgeHTTP(err, name)
 		}
 		name = h.addr.String()
+		if h.tls != nil && !h.elsewhere {
+			name += " for " + quote([]byte(h.url.Hostname())) // clients may get another address for it
+		}
 	}
 }
 
@@ -330,62 +339,6 @@ func (c *httpChecker) exchange(conn *httpConn, h *hop) (a answer, started bool, 
 	}
 	c.kept = conn
 	return a, r.begun, nil
-}
-
-// follow returns the request for a redirect. If it stays on the requested host, it goes to the
-// target's address, whatever the port. Any other host is resolved, and does not receive the
-// credentials.
-func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error) {
-	u, err := h.url.Parse(a.location)
-	if err == nil {
-		u.Host, err = asciiHost(u.Host)
-	}
-	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
-	if !isHTTP || u.Hostname() == "" || port(u) == 0 {
-		return nil, malformed("redirect to %q", a.location)
-	}
-	method := h.method
-	if a.status <= http.StatusSeeOther && method != http.MethodHead {
-		method = http.MethodGet
-	}
-	own := strings.EqualFold(u.Hostname(), c.first.url.Hostname()) || strings.EqualFold(u.Hostname(), hostname(c.first.host))
-	headers, host := c.h.Headers, hostHeader(u)
-	if !own {
-		headers = maps.Clone(headers)
-		maps.DeleteFunc(headers, func(name, _ string) bool { return isCredential(name) })
-	} else if strings.EqualFold(u.Host, c.first.url.Host) {
-		host = c.first.host
-	}
-	next := c.newHop(u, host, method, headers)
-	addr := c.served
-	if !own {
-		if next.tls, err = c.tls.elsewhere(u.Hostname()); err != nil {
-			return nil, err
-		}
-		if addr, err = resolve(ctx, u.Hostname()); err != nil {
-			return nil, err
-		}
-	}
-	next.addr = netip.AddrPortFrom(addr, port(u))
-	return next, nil
-}
-
-func isCredential(header string) bool {
-	return slices.Contains([]string{"authorization", "cookie", "proxy-authorization"}, strings.ToLower(header))
-}
-
-// resolve finds the address of a host that a redirect named. Go's own resolver
-// ends with ctx; the C library's would not.
-func resolve(ctx context.Context, host string) (netip.Addr, error) {
-	if a, err := netip.ParseAddr(host); err == nil {
-		return a, nil
-	}
-	r := net.Resolver{PreferGo: true}
-	found, err := r.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	return found[0].Unmap(), nil
 }
 
 // malformedError is the reason why an answer violates its protocol.

@@ -26,6 +26,7 @@ type Target struct {
 	// Host is a name whose addresses are checked, instead of Address. A Prober takes only the results of At.
 	Host  string
 	Check Check
+	Names Names `json:",omitzero"` // only for redirects; no part of the identity
 
 	Interval time.Duration // time between the starts of two checks; 0: DefaultInterval
 	Timeout  time.Duration // of a check, all its attempts included; 0: DefaultTimeout

@@ -304,15 +304,17 @@ func (c *tlsClient) get() (*tls.Config, error) {
 	return c.config, nil
 }
 
-// elsewhere is the configuration for another host, to which a redirect led: it
-// is not shown the client certificate.
-func (c *tlsClient) elsewhere(name string) (*tls.Config, error) {
+// forName returns the configuration for another name, to which a redirect led. Only the target is
+// shown the client certificate.
+func (c *tlsClient) forName(name string, atTarget bool) (*tls.Config, error) {
 	base, err := c.entry.get()
 	if err != nil {
 		return nil, err
 	}
 	config := base.Clone()
-	config.Certificates = nil
+	if !atTarget {
+		config.Certificates = nil
+	}
 	config.ServerName = name
 	config.NextProtos = c.alpn
 	return config, nil

@@ -267,6 +267,7 @@ func (r *settingsReader) vipChecks(a netip.Addr) []VIPCheck {
 	var list []VIPCheck
 	for _, c := range r.addressChecks[a] {
 		t := c.of(a)
+		t.Names = r.redirectNames(t)
 		r.validateFiles(c, t)
 		list = append(list, VIPCheck{t, c.fall, c.rise})
 	}

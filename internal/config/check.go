@@ -112,6 +112,7 @@ func (r *settingsReader) readCheck(c *check, kinds []key) *check {
 	if c.Kind() == "" || len(given) != 1 || len(r.errors) > before {
 		return nil
 	}
+	r.checks = append(r.checks, c)
 	return c
 }
 

@@ -56,10 +56,7 @@ func (r *settingsReader) setHosts() {
 	if c.Node = r.s.Node.Name; len(c.Endpoints) == 0 {
 		return
 	}
-	c.Resolver.Steered, c.Resolver.Reserved = map[string]bool{}, map[netip.Addr]bool{}
-	for name := range r.s.steeredNames {
-		c.Resolver.Steered[name] = true
-	}
+	c.Resolver.Steered, c.Resolver.Reserved = r.steered, map[netip.Addr]bool{}
 	for a, used := range r.announcements {
 		beside := func(e hosts.Endpoint) bool { return slices.Contains(used.services, e.Service) }
 		c.Resolver.Reserved[a] = slices.Contains(r.s.Policy.VIPs, a) || slices.ContainsFunc(c.Endpoints, beside)

@@ -86,6 +86,7 @@ func (r *settingsReader) machineKeys(d *replication.Dataset, datasets *yamlNode)
 				return
 			}
 			m.Ready = new(c.of(address))
+			m.Ready.Names = r.redirectNames(*m.Ready)
 			for _, p := range m.Ready.Problems() {
 				r.errorf(c.key(p), "%s", p.Text)
 			}

@@ -33,14 +33,17 @@ type settingsReader struct {
 	zoneKeyNodes     map[string]*yamlNode // by the name of the key files
 	zoneSet          map[string]bool
 	secondaries      map[string]*secondary
-	targets          []checkedTarget             // targets of all nodes, without duplicates
-	announcements    map[netip.Addr]announcement // by endpoint address
-	serviceNodes     map[string]*yamlNode        // by service name
-	checkAddresses   []checkedAddress            // validated when all services are known
-	addressChecks    map[netip.Addr][]*check     // checks of the services with an endpoint address
-	hostUses         map[string]hostUse          // by host
-	urlFiles         []urlSource                 // read once this node is known
-	namedPaths       []string                    // all files and directories that keys name
+	targets          []checkedTarget              // targets of all nodes, without duplicates
+	announcements    map[netip.Addr]announcement  // by endpoint address
+	serviceNodes     map[string]*yamlNode         // by service name
+	checkAddresses   []checkedAddress             // validated when all services are known
+	addressChecks    map[netip.Addr][]*check      // checks of the services with an endpoint address
+	hostUses         map[string]hostUse           // by host
+	checks           []*check                     // all that are valid
+	steered          []string                     // names of all services, sorted
+	servicesAt       map[string][]*policy.Service // by the address or host that they check
+	urlFiles         []urlSource                  // read once this node is known
+	namedPaths       []string                     // all files and directories that keys name
 	storeNames       []string
 	storeLocks       map[string]store.Lock
 	keyFile          string // encryption.key_file
@@ -97,6 +100,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		// The loader has read and removed it, so only Schema gets here.
 		optional("include", func(v *yamlNode) { r.eachItem(v, "file names", true, r.file(new(string))) }),
 	)
+	r.setRedirectNames()
 	r.validateNodeAddresses(root)
 	r.identifyNode(root)
 	r.omitSecrets()
@@ -171,6 +175,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	r.warnLinks(root)
 	r.warnCopies(root)
 	r.warnSecondaries()
+	r.warnOwnAnswers(root)
 	r.warnUnusedDefaults(root)
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)

@@ -35,8 +35,9 @@ func (e Endpoint) Key() string { return policy.HostKey(e.Service, e.Target.Host)
 // Resolver resolves hosts.
 type Resolver struct {
 	Servers []netip.AddrPort // asked in this order; nil for those of /etc/resolv.conf
-	// Steered has the canonical names of all services. A host that is an alias of one would follow its own answers.
-	Steered map[string]bool
+	// Steered has the canonical names of all services, sorted. A host that is an alias of one would
+	// follow its own answers.
+	Steered []string
 	// Reserved has the VIPs and the configured addresses of the services with a host. No host can have them.
 	Reserved map[netip.Addr]bool
 }

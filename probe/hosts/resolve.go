@@ -14,11 +14,10 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/probe"
 )
 
 const (
-	askTimeout = 2 * time.Second // for each server and transport
-	ednsSize   = 1232
 	maxAliases = 8 // CNAME records in a response
 	maxIgnored = 4 // addresses of a response that an alarm names
 	resolvConf = "/etc/resolv.conf"
@@ -75,9 +74,9 @@ func systemServers(file string) (list []netip.AddrPort) {
 func (r Resolver) askInTurn(ctx context.Context, servers []netip.AddrPort, q dns.Question) Response {
 	var failures []string
 	for _, server := range servers {
-		m, err := exchange(ctx, "udp", server, q)
+		m, err := probe.Exchange(ctx, "udp", server.String(), q.Name, q.Qtype)
 		if m != nil && m.Truncated {
-			m, err = exchange(ctx, "tcp", server, q)
+			m, err = probe.Exchange(ctx, "tcp", server.String(), q.Name, q.Qtype)
 		}
 		if err == nil {
 			var response Response
@@ -96,18 +95,6 @@ func cause(err error) error {
 		err = errors.Unwrap(err)
 	}
 	return err
-}
-
-func exchange(ctx context.Context, transport string, server netip.AddrPort, q dns.Question) (*dns.Msg, error) {
-	client := &dns.Client{Net: transport, Timeout: askTimeout}
-	conn, err := client.DialContext(ctx, server.String())
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() // the library applies only the deadline of ctx
-	m, _, err := client.ExchangeWithConnContext(ctx, new(dns.Msg).SetQuestion(q.Name, q.Qtype).SetEdns0(ednsSize, false), conn)
-	return m, err
 }
 
 // read returns the addresses at the end of the CNAME chain of a message. It ignores all other records.
@@ -150,7 +137,7 @@ func (r Resolver) read(m *dns.Msg, q dns.Question) (Response, error) {
 func (r Resolver) followAliases(answer []dns.RR, name string) (string, time.Duration, error) {
 	ttl := maxTTL
 	for range maxAliases + 1 {
-		if r.Steered[name] {
+		if probe.MatchName(r.Steered, name) != "" {
 			return "", 0, fmt.Errorf("it is an alias of %s, which Pharos steers", name)
 		}
 		i := slices.IndexFunc(answer, func(rr dns.RR) bool {

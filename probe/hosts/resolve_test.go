@@ -27,7 +27,7 @@ func message(t testing.TB, rcode int, records string) *dns.Msg {
 }
 
 func TestRead(t *testing.T) {
-	r := Resolver{Steered: map[string]bool{"www.shop.": true}, Reserved: map[netip.Addr]bool{netip.MustParseAddr("192.0.2.9"): true}}
+	r := Resolver{Steered: []string{"*.apps.shop.", "www.shop."}, Reserved: map[netip.Addr]bool{netip.MustParseAddr("192.0.2.9"): true}}
 	referral := message(t, 0, "")
 	referral.RecursionAvailable = false
 	for want, m := range map[string]*dns.Msg{
@@ -37,6 +37,7 @@ func TestRead(t *testing.T) {
 		"SERVFAIL":              message(t, dns.RcodeServerFailure, ""),
 		"more than 8 CNAME":     message(t, 0, "lb.example. CNAME b.\nb. CNAME lb.example."),
 		"which Pharos steers":   message(t, 0, "lb.example. CNAME www.shop.\nwww.shop. A 192.0.2.1"),
+		"alias of a.apps.shop.": message(t, 0, "lb.example. CNAME a.apps.shop.\na.apps.shop. A 192.0.2.1"),
 		"no recursive resolver": referral,
 	} {
 		got, err := r.read(m, question)
@@ -57,7 +58,7 @@ func TestResolveTriesTheNextServerAndTCP(t *testing.T) {
 			}
 		}
 		if w.RemoteAddr().Network() == "udp" {
-			m.Truncate(ednsSize)
+			m.Truncate(int(q.IsEdns0().UDPSize()))
 		}
 		_ = w.WriteMsg(m)
 	})

@@ -52,6 +52,7 @@ func (t *tracker) configure(node policy.NodeID, list []Endpoint) {
 		host, id := e.Target.Host, e.Target.ID
 		t.names[host] = cmp.Or(t.names[host], old.names[host], newName())
 		t.targets[id] = cmp.Or(t.targets[id], old.targets[id], &target{Endpoint: e, name: t.names[host]})
+		t.targets[id].Target.Names = e.Target.Names // they can change while the ID stays
 		kept := cmp.Or(known[e.Key()], &endpoint{})
 		kept.Endpoint, kept.target = e, t.targets[id]
 		t.endpoints = append(t.endpoints, kept)
@@ -79,7 +80,8 @@ func (t *tracker) checks() map[policy.TargetID][]probe.Target {
 	for id, tg := range t.targets {
 		var list []*address
 		for _, a := range tg.name.current() {
-			next := cmp.Or(tg.address(a), &address{of: tg, check: tg.Target.At(a)})
+			next := cmp.Or(tg.address(a), &address{of: tg})
+			next.check = tg.Target.At(a)
 			list, all[id], t.byCheck[next.check.ID] = append(list, next), append(all[id], next.check), next
 		}
 		tg.addresses = list

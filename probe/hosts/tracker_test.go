@@ -234,3 +234,17 @@ func TestWriter(t *testing.T) {
 		}
 	}
 }
+
+// A reload can add a steered name without changing the ID of a check.
+func TestChecksGetNewNames(t *testing.T) {
+	var tr tracker
+	e := Endpoint{Target: probe.Target{ID: "x", Host: "lb.example"}}
+	tr.configure("a", []Endpoint{e})
+	tr.names["lb.example"].apply(Lookup{{Addresses: []netip.Addr{probe.StandIn}}}, time.Now())
+	tr.checks()
+	e.Target.Names.Own = []string{"www.shop.example."}
+	tr.configure("a", []Endpoint{e})
+	if found := tr.checks()["x"]; len(found) != 1 || len(found[0].Names.Own) != 1 {
+		t.Errorf("found %+v, expected one check with the new name", found)
+	}
+}
