@@ -25,14 +25,22 @@ type conn struct {
 	unbind   func() bool
 }
 
-// dial connects. The connection dies with a reset: nothing that counts is lost
-// by it, and no port stays in TIME_WAIT.
-func dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
+// dial connects, and sends the header of the PROXY protocol, if any. The connection dies with a
+// reset: nothing that counts is lost by it, and no port stays in TIME_WAIT.
+func dial(ctx context.Context, to netip.AddrPort, proxy ProxyProtocol) (*conn, error) {
 	fd, err := connect(to)
 	if err != nil {
 		return nil, err
 	}
-	return wait(ctx, fd, to)
+	c, err := wait(ctx, fd, to)
+	if err != nil || proxy == 0 {
+		return c, err
+	}
+	if err := c.sendProxyHeader(proxy); err != nil {
+		c.drop()
+		return nil, err
+	}
+	return c, nil
 }
 
 // reach connects, and that is all.
@@ -126,10 +134,14 @@ func sockaddr(to netip.AddrPort) (unix.Sockaddr, int, error) {
 	return a, unix.AF_INET6, nil
 }
 
+// noDelay turns off the algorithm of Nagle.
+func (c *conn) noDelay() {
+	_ = c.raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) })
+}
+
 // secure makes the TLS handshake and returns the encrypted stream.
 func (c *conn) secure(config *tls.Config) (io.ReadWriter, error) {
-	// The request follows the handshake's last word at once.
-	_ = c.raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) })
+	c.noDelay() // the request follows the handshake's last word at once
 	client := tls.Client(c, config)
 	if err := client.Handshake(); err != nil {
 		return nil, &handshakeError{err}

@@ -288,7 +288,11 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 			return nil, err
 		}
 	}
-	socket, err := dial(ctx, h.addr)
+	proxy := c.h.Proxy
+	if h.elsewhere {
+		proxy = 0 // the setting describes the target, and other servers reject the header
+	}
+	socket, err := dial(ctx, h.addr, proxy)
 	if err != nil {
 		return nil, err
 	}

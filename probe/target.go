@@ -74,7 +74,8 @@ type HTTP struct {
 	FollowRedirects int `json:"follow_redirects,omitempty"`
 	// KeepAlive reuses a connection for many checks. It costs less, but hides for
 	// up to a minute that the target accepts no new connections.
-	KeepAlive bool `json:"keep_alive,omitempty"`
+	KeepAlive bool          `json:"keep_alive,omitempty"`
+	Proxy     ProxyProtocol `json:"proxy_protocol,omitzero"`
 }
 
 // TCP opens a connection. It succeeds when the connection (and the TLS
@@ -84,6 +85,8 @@ type TCP struct {
 	TLS    *TLS   `json:"tls,omitempty"`    // nil: plain
 	Send   string `json:"send,omitempty"`   // sent once connected
 	Expect string `json:"expect,omitempty"` // regular expression that the first 64 KiB received must match; empty: nothing is awaited
+
+	Proxy ProxyProtocol `json:"proxy_protocol,omitzero"`
 }
 
 // TLS is how the other side proves itself, and how the probe does.

@@ -16,13 +16,14 @@ type tcpChecker struct {
 	addr   netip.AddrPort
 	name   string // addr, for people
 	tls    *tlsClient
+	proxy  ProxyProtocol
 	send   []byte
 	expect *regexp.Regexp
 }
 
 func newTCPChecker(t Target, files *tlsFiles) (*tcpChecker, error) {
 	c := &tcpChecker{addr: netip.AddrPortFrom(t.Address, t.Check.TCP.Port), send: []byte(t.Check.TCP.Send)}
-	c.name = c.addr.String()
+	c.name, c.proxy = c.addr.String(), t.Check.TCP.Proxy
 	var err error
 	if t.Check.TCP.TLS != nil {
 		if c.tls, err = newTLSClient(*t.Check.TCP.TLS, t.Address.String(), files); err != nil {
@@ -39,7 +40,8 @@ func (c *tcpChecker) peer() string { return c.name }
 func (c *tcpChecker) close()       {}
 
 func (c *tcpChecker) attempt(ctx context.Context, _ int) result {
-	if c.tls == nil && len(c.send) == 0 && c.expect == nil {
+	sends := c.tls != nil || c.proxy != 0 || len(c.send) > 0
+	if !sends && c.expect == nil {
 		if err := reach(ctx, c.addr); err != nil {
 			return judge(err, c.name)
 		}
@@ -52,7 +54,7 @@ func (c *tcpChecker) attempt(ctx context.Context, _ int) result {
 			return judge(err, c.name)
 		}
 	}
-	socket, err := dial(ctx, c.addr)
+	socket, err := dial(ctx, c.addr, c.proxy)
 	if err != nil {
 		return judge(err, c.name)
 	}

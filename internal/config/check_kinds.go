@@ -37,6 +37,7 @@ func (r *settingsReader) http(n *yamlNode) *probe.HTTP {
 		optional("tls", func(v *yamlNode) { tls = r.tls(v) }),
 		optional("follow_redirects", integer(r.decoder, &h.FollowRedirects, 0, 10)),
 		optional("new_connection", r.boolean(&newConnection)),
+		optional("proxy_protocol", r.proxyProtocol(&h.Proxy)),
 	)
 	h.KeepAlive = !newConnection
 	if tls != nil {
@@ -46,6 +47,11 @@ func (r *settingsReader) http(n *yamlNode) *probe.HTTP {
 		}
 	}
 	return h
+}
+
+func (r *settingsReader) proxyProtocol(dst *probe.ProxyProtocol) decodeFunc {
+	type version = choice[probe.ProxyProtocol]
+	return oneOf(r.decoder, dst, version{"off", 0}, version{"v1", probe.ProxyV1}, version{"v2", probe.ProxyV2})
 }
 
 func (r *settingsReader) headers(n *yamlNode) map[string]string {
@@ -124,6 +130,7 @@ func (r *settingsReader) tcp(n *yamlNode) *probe.TCP {
 		optional("tls", func(v *yamlNode) { t.TLS = r.tls(v) }),
 		optional("send", r.text(&t.Send)),
 		optional("expect", r.regexp(&t.Expect)),
+		optional("proxy_protocol", r.proxyProtocol(&t.Proxy)),
 	)
 	return t
 }

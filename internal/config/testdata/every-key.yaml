@@ -65,6 +65,7 @@ services:
         tls: {server_name: a.shop.example, ca_file: ca.crt, cert_file: c.crt, key_file: c.key, skip_verify: false}
         follow_redirects: 1
         new_connection: true
+        proxy_protocol: v2
       interval: 1s
       timeout: 500ms
       jitter: 10%
@@ -79,7 +80,7 @@ services:
     steer: weighted
     pick_by: client
     endpoints: [{site: city-a, addresses: [203.0.113.2], weight: 3}]
-    check: {tcp: {port: 443, tls: {}, send: a, expect: b}}
+    check: {tcp: {port: 443, tls: {}, send: a, expect: b, proxy_protocol: v1}}
     return: {policy: ramp, over: 1m}
   reports:
     names: [e.shop.example.]
