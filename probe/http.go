@@ -221,6 +221,7 @@ func (c *httpChecker) attempt(ctx context.Context, n int) result {
 			return judgeHTTP(err, name)
 		}
 		if a.location == "" || c.h.FollowRedirects == 0 {
+			c.tls.presented.note(nil, time.Now()) // a former redirect may have led to HTTPS
 			return c.judge(a, name)
 		}
 		if redirects == c.h.FollowRedirects {
@@ -299,11 +300,19 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 	fresh := &httpConn{conn: socket, stream: socket, until: time.Now().Add(keepFor/2 + rand.N(keepFor/2))}
 	if h.url.Scheme == "https" {
 		if fresh.stream, err = socket.secure(config); err != nil {
+			c.noteCertificates(h, nil, err)
 			socket.drop()
 			return nil, err
 		}
 	}
 	return fresh, nil
+}
+
+// noteCertificates records the certificates of a connection, unless it leads to another server.
+func (c *httpChecker) noteCertificates(h *hop, stream io.ReadWriter, err error) {
+	if !h.elsewhere {
+		c.tls.presented.noteHandshake(stream, err)
+	}
 }
 
 // take returns the kept connection, or nil if there is no usable connection.
@@ -326,6 +335,7 @@ func (c *httpChecker) take() *httpConn {
 // the attempt, is kept or dropped after it. started says that something was
 // answered.
 func (c *httpChecker) exchange(conn *httpConn, h *hop) (a answer, started bool, err error) {
+	c.noteCertificates(h, conn.stream, nil) // each time, so that those of a kept connection stay
 	r := newAnswerReader(conn.stream)
 	defer r.free()
 	if _, err = conn.stream.Write(h.request); err == nil {

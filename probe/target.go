@@ -44,6 +44,12 @@ func (t Target) At(a netip.Addr) Target {
 // IsOfHost reports whether an ID is that of a result of At.
 func IsOfHost(id policy.TargetID) bool { return strings.Contains(string(id), "/") }
 
+// configuredID returns the ID that a target had before At.
+func configuredID(id policy.TargetID) policy.TargetID {
+	before, _, _ := strings.Cut(string(id), "/")
+	return policy.TargetID(before)
+}
+
 // StandIn is an address for a host where there is no DNS (RFC 5737).
 var StandIn = netip.AddrFrom4([4]byte{192, 0, 2, 254})
 

@@ -61,7 +61,9 @@ func (c *tcpChecker) attempt(ctx context.Context, _ int) result {
 	defer socket.drop()
 	var stream io.ReadWriter = socket
 	if config != nil {
-		if stream, err = socket.secure(config); err != nil {
+		stream, err = socket.secure(config)
+		c.tls.presented.noteHandshake(stream, err)
+		if err != nil {
 			return judge(err, c.name)
 		}
 	}

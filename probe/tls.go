@@ -131,18 +131,22 @@ func (p *Prober) tlsEntries() map[*tlsEntry]bool {
 	defer p.mu.Unlock()
 	used := map[*tlsEntry]bool{}
 	for _, t := range p.targets {
-		var c *tlsClient
-		switch by := t.checker.(type) {
-		case *httpChecker:
-			c = by.tls
-		case *tcpChecker:
-			c = by.tls
-		}
-		if c != nil && c.entry.config.Load() != nil {
+		if c := tlsClientOf(t.checker); c != nil && c.entry.config.Load() != nil {
 			used[c.entry] = true
 		}
 	}
 	return used
+}
+
+// tlsClientOf returns nil if a checker can't use TLS.
+func tlsClientOf(c checker) *tlsClient {
+	switch c := c.(type) {
+	case *httpChecker:
+		return c.tls
+	case *tcpChecker:
+		return c.tls
+	}
+	return nil
 }
 
 // expiryAlarms returns an alarm for each client certificate of the checks that expires soon.
@@ -271,6 +275,8 @@ type tlsClient struct {
 	entry *tlsEntry
 	name  string
 	alpn  []string
+
+	presented presented // by the target, under any name
 
 	mu     sync.Mutex
 	base   *tls.Config // that config was made of

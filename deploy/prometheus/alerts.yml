@@ -560,10 +560,10 @@ groups:
             alarm:pharos_alarm:trusted{code=~"checks-not-running|checks-files-stale|host-unresolved|host-address-ignored|node-isolated|link-not-measured|zone-not-steered"}
             or alarm:pharos_alarm:trusted{code="service-family-down"}
             or alarm:pharos_alarm:trusted{code=~"node-clock-skew|node-messages-rejected|node-entries-denied|node-entries-invalid"}
-            or alarm:pharos_alarm:trusted{code=~"disk-damaged|file-missing|gossip-failing|stores-failing|api-failing|agent-failing|token-expiring"}
+            or alarm:pharos_alarm:trusted{code=~"disk-damaged|file-missing|gossip-failing|stores-failing|api-failing|agent-failing"}
             or alarm:pharos_alarm:trusted{code=~"bgp-bfd-down|bgp-too-many-routes|vip-not-announced|vip-answers-arp"}
             or alarm:pharos_alarm:trusted{code=~"database-lingering-clients|database-voter-failing|replication-changes-missed|replication-unusable"}
-            or alarm:pharos_alarm:trusted{code=~"part-panicked|secondary-behind", level="warning"}
+            or alarm:pharos_alarm:trusted{code=~"part-panicked|secondary-behind|token-expiring", level="warning"}
           ) == 1)
         for: 10m
         labels: {severity: warning}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
@@ -27,7 +28,7 @@ type probes struct {
 	resolved map[policy.TargetID][]probe.Target // checks of the addresses of the targets with a host
 	wanted   map[policy.TargetID]bool
 	blocked  map[policy.SiteID]bool
-	sites    map[policy.TargetID]policy.SiteID
+	targets  map[policy.TargetID]policy.Target
 }
 
 func (n *Node) probePart(b *builder) (part, error) {
@@ -43,12 +44,31 @@ func (n *Node) probePart(b *builder) (part, error) {
 	}
 	if b.settings.Node.Roles.Probe {
 		a.prober = probe.New(probe.Config{}, n.observe, n.log.With("part", "probe"), b.reg)
-		p.run, p.alarms = a.run, a.prober.Alarms
+		p.run, p.alarms, p.metrics = a.run, a.alarms, a.metrics
 		if hasICMP(b.settings) {
 			p.capabilities = []cap.Value{cap.NET_RAW} // not needed if the kernel offers ping sockets (net.ipv4.ping_group_range)
 		}
 	}
 	return p, p.apply(b.settings)
+}
+
+func (a *probes) alarms() []policy.AlarmStatus {
+	return append(a.prober.Alarms(), probe.ServedAlarms(a.served(), time.Now())...)
+}
+
+var descCertificateExpiry = desc("probe_certificate_expiry_timestamp_seconds", "End of the first certificate to expire at a checked address.", "site", "address")
+
+func (a *probes) metrics(out scrape) {
+	for _, s := range a.served() {
+		out.gauge(descCertificateExpiry, float64(s.Certificates[0].NotAfter.Unix()), string(s.Site), s.Address)
+	}
+}
+
+func (a *probes) served() []probe.Served {
+	a.mu.Lock()
+	targets := a.targets
+	a.mu.Unlock()
+	return a.prober.Served(targets)
 }
 
 // observe passes on the result of a check. Those of the addresses of a host are combined first.
@@ -66,11 +86,7 @@ func hasICMP(s *config.Settings) bool {
 
 // setConfig sets the targets of the configuration.
 func (a *probes) setConfig(s *config.Settings) {
-	sites := make(map[policy.TargetID]policy.SiteID, len(s.Policy.Targets))
-	for id, t := range s.Policy.Targets {
-		sites[id] = t.Site
-	}
-	a.update(func() { a.all, a.named, a.sites = s.Targets, s.Hosts, sites })
+	a.update(func() { a.all, a.named, a.targets = s.Targets, s.Hosts, s.Policy.Targets })
 }
 
 // setWanted sets the targets that this node must check.
@@ -135,7 +151,7 @@ func (a *probes) updateProber() {
 			checks = a.resolved[t.ID]
 		}
 		for _, c := range checks {
-			if targets = append(targets, c); a.blocked[a.sites[t.ID]] {
+			if targets = append(targets, c); a.blocked[a.targets[t.ID].Site] {
 				cut = append(cut, c.ID)
 			}
 		}
