@@ -41,6 +41,8 @@ type Engine struct {
 	SyncBlocksWrites bool
 	// WritableReplicas reports whether an administrator can commit transactions on a replica.
 	WritableReplicas bool
+	// BlocksHosts reports whether a server rejects a host after many connections without a login.
+	BlocksHosts bool
 	// FullCopy is the option that keeps the rebuild program from reusing the data of a member; "" if it never does.
 	FullCopy string
 	// CrashUnsafe names the tables that can lose committed rows in a crash, on each member; "" if there are none.

@@ -25,6 +25,7 @@ var MariaDB = Engine{
 	Title:            "MariaDB",
 	Port:             3306,
 	WritableReplicas: true,
+	BlocksHosts:      true,
 	StopCommand:      "systemctl stop mariadb",
 	StartCommand:     "systemctl start mariadb",
 	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",

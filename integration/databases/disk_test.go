@@ -64,7 +64,7 @@ func TestFullDiskIsFound(t *testing.T) {
 func TestFenceWithoutAPrivilege(t *testing.T) {
 	tier.System(t)
 	m := newMariaDB(t, newNetwork(t))
-	m.create()
+	m.createResolvingNames()
 	m.createAccounts()
 	m.sql("city-a", "REVOKE CONNECTION ADMIN ON *.* FROM pharos_admin")
 	application := m.at("city-a")(0)

@@ -314,8 +314,9 @@ func TestFailures(t *testing.T) {
 		{servers: p.servers, engine: p, name: "orders0", insert: "INSERT INTO t DEFAULT VALUES"},
 		{servers: m.servers, engine: m, name: "stock0", insert: "INSERT INTO shop.t VALUES ()"},
 	}
+	p.create()
+	m.createResolvingNames() // no failure may make a server block the node
 	for _, s := range subjects {
-		s.create()
 		s.write()
 		t.Cleanup(func() { s.stop() })
 	}

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -49,6 +50,7 @@ type servers struct {
 	network   *network
 	dir       string
 	owner     *syscall.Credential // nil: the user of this test
+	wrapper   []string            // runs as root, and executes a server as its owner; nil for none
 	processes map[string]*host.Process
 	logs      map[string]testkit.Log
 	// client returns a program that runs the statements from its standard input as the administrator.
@@ -136,7 +138,12 @@ func (s *servers) begin(site, name string, args ...string) {
 	if s.logs[site] == "" {
 		s.logs[site] = testkit.NewLog(s.t, "the database server at "+site)
 	}
-	s.processes[site] = testkit.Start(s.t, s.network.hosts[site], s.command(name, args...), s.logs[site])
+	line := slices.Concat(s.wrapper, []string{name}, args)
+	cmd := s.command(line[0], line[1:]...)
+	if s.wrapper != nil {
+		cmd.SysProcAttr.Credential = nil
+	}
+	s.processes[site] = testkit.Start(s.t, s.network.hosts[site], cmd, s.logs[site])
 }
 
 // sql runs statements, and returns a line for each row of the results.

@@ -176,6 +176,7 @@ func (r *settingsReader) addWarnings(root *yamlNode) {
 	r.warnCopies(root)
 	r.warnSecondaries()
 	r.warnOwnAnswers(root)
+	r.warnDatabasePorts()
 	r.warnUnusedDefaults(root)
 	for _, s := range r.s.Policy.Services {
 		r.warnService(r.serviceNodes[string(s.ID)], s)
