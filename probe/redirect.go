@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -30,6 +32,8 @@ type Names struct {
 	// Addresses has those of all endpoints of these services. A name of another provider can have
 	// them as a copy of an answer, and the route of a VIP leads to the active site too.
 	Addresses []netip.Addr
+
+	plain func(name string) policy.PlainName // see Config.Plain
 }
 
 // MatchName returns the entry of a sorted list that is a canonical name, or else the closest
@@ -52,8 +56,8 @@ func (n Names) inZone(name string) bool {
 	return slices.ContainsFunc(n.Zones, func(zone string) bool { return dns.IsSubDomain(zone, name) })
 }
 
-// errOtherService ends a check at a redirect to another service. That service has its own check,
-// and fails over on its own.
+// errOtherService ends a check at a redirect to another service or server in the zones of Pharos.
+// Only an answer of Pharos could locate it, and a failover of this service would not repair it.
 var errOtherService = errors.New("redirect to another service")
 
 // follow returns the request for a redirect. Only the target's address receives the credentials.
@@ -107,8 +111,7 @@ func isCredential(header string) bool {
 // the target, or errOtherService.
 func (n Names) locate(ctx context.Context, host string) (netip.Addr, error) {
 	found, err := n.addressesOf(ctx, host)
-	ofService := slices.ContainsFunc(found, func(a netip.Addr) bool { return slices.Contains(n.Addresses, a.Unmap()) })
-	if len(found) == 0 || ofService {
+	if len(found) == 0 || n.hasAny(found) {
 		return netip.Addr{}, err
 	}
 	return found[0].Unmap(), nil
@@ -117,7 +120,11 @@ func (n Names) locate(ctx context.Context, host string) (netip.Addr, error) {
 // addressesOf returns the addresses of a host, or none if Pharos would have to answer for it.
 func (n Names) addressesOf(ctx context.Context, host string) ([]netip.Addr, error) {
 	if name := dns.CanonicalName(host); n.inZone(name) {
-		return nil, n.otherServiceError(name)
+		outside, err := n.followInZones(name)
+		if outside == "" {
+			return nil, err
+		}
+		host = outside
 	}
 	if found := lookUpLocally(ctx, host); len(found) > 0 {
 		return found, nil
@@ -140,14 +147,40 @@ func (n Names) addressesOf(ctx context.Context, host string) ([]netip.Addr, erro
 	return found, err
 }
 
-// otherServiceError returns errOtherService if a canonical name is steered by a service that does
-// not check the target's address, and otherwise nil.
-func (n Names) otherServiceError(name string) error {
-	steered := MatchName(n.Steered, name)
-	if steered != "" && !slices.Contains(n.Own, steered) {
-		return errOtherService
+// followInZones follows the aliases of a canonical name in the zone files, and returns the first
+// name outside them. It returns "" if they end inside: with errOtherService, or with nil if the
+// request stays at the target.
+func (n Names) followInZones(name string) (outside string, err error) {
+	for range maxAliases + 1 {
+		if !n.inZone(name) {
+			return name, nil
+		}
+		steered := MatchName(n.Steered, name)
+		var file policy.PlainName
+		if n.plain != nil && steered != name {
+			file = n.plain(name)
+		}
+		switch {
+		case file.Alias != "":
+			name = file.Alias
+		case file.Wildcard != "":
+			name = file.Wildcard
+		case n.hasAny(file.Addresses):
+			return "", nil
+		case len(file.Addresses) > 0, file.Cut != "":
+			return "", errOtherService
+		case steered != "" && !slices.Contains(n.Own, steered):
+			return "", errOtherService
+		default:
+			return "", nil
+		}
 	}
-	return nil
+	return "", nil
+}
+
+// hasAny reports whether any of the addresses is that of an endpoint of the target's services.
+func (n Names) hasAny(addresses []netip.Addr) bool {
+	return slices.ContainsFunc(addresses, func(a netip.Addr) bool { return slices.Contains(n.Addresses, a.Unmap()) })
 }
 
 // lookUpLocally returns the addresses of a host that is an address, or is in /etc/hosts.
@@ -161,16 +194,17 @@ func lookUpLocally(ctx context.Context, host string) []netip.Addr {
 // query for addresses would make the resolver follow them into a zone of Pharos.
 func (n Names) resolve(ctx context.Context, conf *dns.ClientConfig, name string) ([]netip.Addr, error) {
 	for range maxAliases + 1 {
-		if n.inZone(name) {
-			return nil, n.otherServiceError(name)
+		outside, err := n.followInZones(name)
+		if outside == "" {
+			return nil, err
 		}
-		target, err := lookUpAlias(ctx, conf, name)
+		target, err := lookUpAlias(ctx, conf, outside)
 		if err != nil {
 			return nil, err
 		}
 		if target == "" {
 			// Go's own resolver ends with ctx; the C library's would not.
-			return (&net.Resolver{PreferGo: true}).LookupNetIP(ctx, "ip", name)
+			return (&net.Resolver{PreferGo: true}).LookupNetIP(ctx, "ip", outside)
 		}
 		name = target
 	}

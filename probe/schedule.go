@@ -41,6 +41,9 @@ type Config struct {
 	// Workers limits the concurrent checks; a check that has to wait is counted as late. 0 means a
 	// worker for each target. A check that hangs beyond its timeout holds no worker.
 	Workers int
+	// Plain looks up a canonical name in the zone files, for redirects. Without it, each name of
+	// a zone that is not steered counts as a name of the target.
+	Plain func(name string) policy.PlainName
 }
 
 // Prober checks targets on a schedule.

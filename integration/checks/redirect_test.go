@@ -21,6 +21,7 @@ var publicNames = map[string]string{
 	"alias":    "http://old.shop.example/",
 	"outside":  "https://shop.partner.example/", // two aliases in the zone of another provider
 	"copy":     "http://copy.partner.example/",  // that provider has copied the address
+	"static":   "http://fixed.shop.example/",    // the zone file has the address
 	"search":   "http://www/",
 }
 
@@ -34,6 +35,8 @@ func TestRedirectsStayAtTheCheckedSite(t *testing.T) {
 	redirects := maps.Clone(publicNames)
 	redirects["login"] = "http://accounts.shop.example/" // of a service with other load balancers
 	redirects["sso"] = "http://sso.partner.example:8080/"
+	redirects["plain"] = "http://portal.shop.example:8080/" // another server in the zone
+	redirects["hosted"] = "http://id.shop.example:8080/"    // an alias in the zone, of a name of the provider
 	all := slices.Sorted(maps.Keys(redirects))
 
 	frontend := "frontend lb\n bind ADDRESS:80\n bind ADDRESS:443 ssl crt DIR/shop.pem\n"
@@ -67,9 +70,10 @@ func TestRedirectsStayAtTheCheckedSite(t *testing.T) {
 	w.must(b.Kill())
 	w.startBalancer(cityB, frontend+fails)
 	w.awaitHealth("city-b", cityB, false, slices.Sorted(maps.Keys(publicNames))...)
-	w.awaitHealth("city-b", cityB, true, "login", "sso")
+	w.awaitHealth("city-b", cityB, true, "login", "sso", "plain", "hosted")
 	w.awaitHealth("remote", remote, true, all...)
 
 	w.must(partner.Kill())
-	w.awaitHealth("remote", remote, false, "sso")
+	w.awaitHealth("remote", remote, false, "sso", "hosted")
+	w.awaitHealth("remote", remote, true, "plain")
 }

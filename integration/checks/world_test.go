@@ -103,7 +103,7 @@ func newWorld(t *testing.T) *world {
 	w.write(map[string]string{
 		"gossip.keys": testkit.NewGossipKey(), "unbound.conf": unbound,
 		"resolv.conf":  "nameserver " + resolver + "\nsearch shop.example\n",
-		"shop.zone":    zone("old CNAME www\n"),
+		"shop.zone":    zone("old CNAME www\nfixed A " + cityA + "\nportal A " + foreign + "\nid CNAME sso.partner.example.\n"),
 		"partner.zone": zone("shop CNAME edge\nedge CNAME www.shop.example.\ncopy A " + cityA + "\nsso A " + foreign + "\n"),
 	})
 	w.start("unbound", "-d", "-c", w.dir+"/unbound.conf")

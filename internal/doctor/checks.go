@@ -95,7 +95,7 @@ func (d *doctor) observe(ctx context.Context, checks []check) map[policy.TargetI
 		left[t.ID] = checks[i].of.Fall
 		targets[i].Interval, targets[i].Jitter = min(cmp.Or(t.Interval, checkInterval), checkInterval), 0
 	}
-	prober := probe.New(probe.Config{}, func(o policy.Observation) {
+	prober := probe.New(probe.Config{Plain: d.plainName}, func(o policy.Observation) {
 		mu.Lock()
 		defer mu.Unlock()
 		if _, open := left[o.Target]; !open {
@@ -112,6 +112,16 @@ func (d *doctor) observe(ctx context.Context, checks []check) map[policy.TargetI
 	prober.Set(targets)
 	_ = prober.Run(ctx) // it fails only if it has run before
 	return last
+}
+
+// plainName returns the records of a canonical name in the file of its closest zone.
+func (d *doctor) plainName(name string) (closest policy.PlainName) {
+	for _, z := range d.Zones {
+		if p := z.Plain(name); len(p.Zone) > len(closest.Zone) {
+			closest = p
+		}
+	}
+	return closest
 }
 
 func (d *doctor) checkFinding(site policy.SiteID, o policy.Observation, observed bool) Finding {

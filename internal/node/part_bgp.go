@@ -66,7 +66,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		speaker: bgp.New(speaker, log, b.reg), changed: make(chan struct{}, 1),
 		answered: map[netip.Addr]time.Time{}, checks: map[policy.TargetID]*localCheck{}, reasons: map[netip.Addr]string{},
 	}
-	a.prober = probe.New(probe.Config{}, a.count, log, nil)
+	a.prober = probe.New(n.probeConfig(), a.count, log, nil)
 	a.useChecks(b.settings.BGP.VIPs)
 	n.announcer = a
 	voter := &routeVoter{node: n, announcer: a, log: log}

@@ -79,12 +79,12 @@ func (n *Node) namedBalancers(ctx context.Context, id policy.ServiceID, site pol
 
 // checkHost checks the addresses that clients would get for a host. It passes if any of them does: this
 // node may not reach all, and the writer removes those that fail.
-func checkHost(ctx context.Context, e hosts.Endpoint, stored policy.HostAddresses) error {
+func checkHost(ctx context.Context, cfg probe.Config, e hosts.Endpoint, stored policy.HostAddresses) error {
 	if stored.Missing || len(stored.Addresses) == 0 {
 		return fmt.Errorf("no address of %s has passed its health check yet", e.Target.Host)
 	}
 	errs := inParallel(ctx, words.Each(stored.Addresses, func(a netip.Addr) func() error {
-		return func() error { return checkTargets(ctx, []probe.Target{e.Target.At(a)}) }
+		return func() error { return checkTargets(ctx, cfg, []probe.Target{e.Target.At(a)}) }
 	}))
 	if slices.Contains(errs, nil) {
 		return nil

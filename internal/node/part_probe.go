@@ -43,7 +43,7 @@ func (n *Node) probePart(b *builder) (part, error) {
 		apply: infallible(a.setConfig),
 	}
 	if b.settings.Node.Roles.Probe {
-		a.prober = probe.New(probe.Config{}, n.observe, n.log.With("part", "probe"), b.reg)
+		a.prober = probe.New(n.probeConfig(), n.observe, n.log.With("part", "probe"), b.reg)
 		p.run, p.alarms, p.metrics = a.run, a.alarms, a.metrics
 		if hasICMP(b.settings) {
 			p.capabilities = []cap.Value{cap.NET_RAW} // not needed if the kernel offers ping sockets (net.ipv4.ping_group_range)

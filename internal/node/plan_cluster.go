@@ -107,10 +107,10 @@ func (n *Node) checkHealth(ctx context.Context, id policy.ServiceID, site policy
 	n.endpointsAt(id, site, func(t probe.Target) { byAddress[t.Address] = append(byAddress[t.Address], t) })
 	var checks []func() error
 	for _, address := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
-		checks = append(checks, func() error { return checkTargets(ctx, byAddress[address]) })
+		checks = append(checks, func() error { return checkTargets(ctx, n.probeConfig(), byAddress[address]) })
 	}
 	n.hostsAt(ctx, id, site, func(e hosts.Endpoint, v hosts.View) {
-		checks = append(checks, func() error { return checkHost(ctx, e, v.Stored[e.Key()]) })
+		checks = append(checks, func() error { return checkHost(ctx, n.probeConfig(), e, v.Stored[e.Key()]) })
 	})
 	errs := inParallel(ctx, checks)
 	err := cmp.Or(errs...)
@@ -132,7 +132,7 @@ func inParallel(ctx context.Context, checks []func() error) []error {
 
 // checkTargets runs checks until each has succeeded three times, or any has failed. Checks of the past
 // would not show the effect of a promotion.
-func checkTargets(ctx context.Context, targets []probe.Target) error {
+func checkTargets(ctx context.Context, cfg probe.Config, targets []probe.Target) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	const interval = 200 * time.Millisecond
@@ -142,7 +142,7 @@ func checkTargets(ctx context.Context, targets []probe.Target) error {
 	}
 	var mu sync.Mutex // guards left
 	healthy := errors.New("healthy")
-	prober := probe.New(probe.Config{}, func(o policy.Observation) {
+	prober := probe.New(cfg, func(o policy.Observation) {
 		mu.Lock()
 		defer mu.Unlock()
 		if o.Outcome != policy.Success {

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -35,6 +36,11 @@ func (d *deployment) plainName(name string) policy.PlainName {
 	default:
 		return z.served.Plain(name)
 	}
+}
+
+// probeConfig returns the settings of health checks, which read the zones that are served then.
+func (n *Node) probeConfig() probe.Config {
+	return probe.Config{Plain: func(name string) policy.PlainName { return n.state().running.plainName(name) }}
 }
 
 // loadedEvent returns the event that passes the zones to the decision.
