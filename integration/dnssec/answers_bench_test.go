@@ -1,6 +1,7 @@
 package dnssec
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -43,18 +44,20 @@ func cpuPerQuery(n *Network, address string, pid int, file string) time.Duration
 	return spent / time.Duration(answers)
 }
 
+// lines returns a line for each number below count, in a scattered order.
+func lines(count int, format string) string {
+	var b strings.Builder
+	for i := range count {
+		fmt.Fprintf(&b, format+"\n", i*7919%count)
+	}
+	return b.String()
+}
+
 // TestBenchSignedQueries prints the CPU time of a query with the DO bit. Knot and NSD have the
 // steered names as static records, in a zone that dnssec-signzone has signed with the same key.
 func TestBenchSignedQueries(t *testing.T) {
 	tier.Bench(t)
 	const static, steered, rounds = 10_000, 100, 5
-	lines := func(count int, format string) string {
-		var b strings.Builder
-		for i := range count {
-			fmt.Fprintf(&b, format+"\n", i*7919%count)
-		}
-		return b.String()
-	}
 	n := NewNetwork(t)
 	key := n.NewKey("ECDSAP256SHA256")
 	zone := ZoneFile(1, lines(static, "host%d A 192.0.2.1"))
@@ -83,5 +86,44 @@ func TestBenchSignedQueries(t *testing.T) {
 		median := func(i int) time.Duration { return slices.Sorted(slices.Values(times[i]))[rounds/2] }
 		t.Logf("%-8s  Pharos %v, Knot %v, NSD %v: %.2f × the better peer",
 			kind, median(0), median(1), median(2), float64(median(0))/float64(min(median(1), median(2))))
+	}
+}
+
+// TestBenchQueriesBesideABaseline prints the CPU time of a query in a zone with an override and a TXT
+// value, relative to the program in PHAROS_BASELINE without them. The default is this program.
+func TestBenchQueriesBesideABaseline(t *testing.T) {
+	tier.Bench(t)
+	const static, steered, rounds = 10_000, 100, 15
+	n := NewNetwork(t)
+	key := n.NewKey("ECDSAP256SHA256")
+	n.MustRun("sh", "-ec", "umask 077\n"+guide(n, "tsig-keygen"))
+	config := "sites: {a: {metro: a}}\nnodes: {a1: {site: a}}\nservices:\n" +
+		lines(steered, "  www%d: {names: [www%[1]d."+Zone+"], endpoints: [{site: a, address: 203.0.113.10}]}") +
+		signedZone(key) + "  rate_limit: off\n  threads: 1\n"
+	n.Write(map[string]string{
+		"shop.zone": ZoneFile(1, lines(static, "host%d A 192.0.2.1")), "baseline.yaml": config,
+		"pharos.yaml": config + strings.TrimPrefix(guide(n, "updates:"), "dns:\n"),
+		"positive":    lines(static, "host%d."+Zone+" A"), "steered": lines(steered, "www%d."+Zone+" A"),
+		"NODATA": lines(static, "host%d."+Zone+" AAAA"), "NXDOMAIN": lines(static, "host%dx."+Zone+" A"),
+	})
+	edited := testkit.NewNode(t, n.Host(NodeA), n.Dir, "a1")
+	t.Setenv("PHAROS", cmp.Or(os.Getenv("PHAROS_BASELINE"), testkit.Program(t)))
+	baseline := testkit.NewNode(t, n.Host(NodeB), n.Dir, "a1")
+	baseline.Config, baseline.DataDir = filepath.Join(n.Dir, "baseline.yaml"), filepath.Join(n.Dir, "baseline")
+	edited.Start()
+	baseline.Start()
+	_, err := edited.Run("override", "set", "host7."+Zone, "192.0.2.9", "--reason", "test")
+	n.must(err)
+	n.MustRun("sh", "-ec", strings.NewReplacer("KEY_FILE", "acme-remote.key", "NODE", NodeA).Replace(guide(n, "nsupdate -k")))
+	for _, kind := range []string{"positive", "steered", "NODATA", "NXDOMAIN"} {
+		var ratios []float64
+		for range rounds { // in the order ABBA, so that a drift of the machine cancels out
+			own := cpuPerQuery(n, NodeA, edited.Process().PID, kind)
+			other := cpuPerQuery(n, NodeB, baseline.Process().PID, kind) + cpuPerQuery(n, NodeB, baseline.Process().PID, kind)
+			own += cpuPerQuery(n, NodeA, edited.Process().PID, kind)
+			ratios = append(ratios, float64(own)/float64(other))
+		}
+		slices.Sort(ratios)
+		t.Logf("%-8s  %.3f × the baseline; quartiles %.3f and %.3f", kind, ratios[rounds/2], ratios[rounds/4], ratios[rounds*3/4])
 	}
 }
