@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -46,7 +48,15 @@ func (g *Gossip) logJoinError(node policy.NodeID, addr string, err error) {
 			"node", node, "address", addr, "installed", g.fingerprints())
 		return
 	}
-	g.log.Debug("gossip: node not joined", "node", node, "address", addr, "err", err)
+	g.warnOnce("join "+addr, "gossip: node not joined", "node", node, "address", addr, "err", err)
+}
+
+// logSendError logs that a packet to a node was not sent.
+func (g *Gossip) logSendError(to policy.NodeID, network string, err error) {
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) { // this node stops
+		return
+	}
+	g.warnOnce("send "+network+" "+string(to), "gossip: packet not sent", "node", to, "network", network, "err", err)
 }
 
 // logWrongKey logs that a message from the address of a node has an unknown key.
@@ -82,7 +92,7 @@ func (w logWriter) Write(line []byte) (int, error) {
 		return len(line), nil
 	}
 	// The levels are lower than those of memberlist, because this package logs the important events itself.
-	if level == "ERR" || level == "ERROR" {
+	if level == "ERR" || level == "ERROR" || level == "WARN" {
 		w.errors.Info("memberlist: " + rest)
 	} else {
 		w.g.log.Debug("memberlist: " + rest)

@@ -20,6 +20,7 @@ import (
 // anySender is the filter of a network without a configuration.
 var anySender = filter{
 	isNode: func(netip.Addr) bool { return true }, keys: func() [][]byte { return [][]byte{gossipKey(1)} }, dropped: func(netip.Addr, error) {},
+	faultTo: func(netip.AddrPort) PathFault { return NoPathFault },
 }
 
 // attacker has the address of a node, but no key. It records the messages of a peer with the key, and sends altered ones to
@@ -142,6 +143,7 @@ func FuzzTransport(f *testing.F) {
 	datagram[0], frame[frameHeader] = 0, 0
 	f.Add(datagram)
 	f.Add(frame)
+	f.Add([]byte{echoFrame, 0x1F, 0x0A, 0, 2, 'h', 'i'})
 	f.Fuzz(func(t *testing.T, message []byte) {
 		a.sendDatagram(t, a.udp, message)
 		a.sendStream(t, a.at.Addr(), message)

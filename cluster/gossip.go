@@ -56,6 +56,7 @@ type Gossip struct {
 	settings   atomic.Pointer[gossipSettings]
 	blocked    atomic.Pointer[blockList]
 	stats      counters
+	bound      netip.AddrPort // of the sockets; invalid with GossipConfig.Transport
 
 	list     *memberlist.Memberlist
 	sender   *sender
@@ -65,6 +66,7 @@ type Gossip struct {
 
 	mu     sync.Mutex // guards the fields below, and keeps settings and blocked consistent
 	up     map[policy.NodeID]meta
+	paths  map[policy.NodeID]pathState
 	warned map[string]time.Time
 	cutOff []policy.SiteID // sites of the last call of Block
 }
@@ -109,7 +111,7 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	g := &Gossip{
 		cluster: cfg.Cluster, self: cfg.Self, log: cfg.Log, decoder: cfg.Decoder, direct: cfg.Direct, deliver: cfg.Deliver,
 		messages: make(chan Message, messageQueue), changed: make(chan struct{}, 1), kick: make(chan struct{}, 1),
-		up: map[policy.NodeID]meta{}, warned: map[string]time.Time{}, cutOff: cfg.Blocked,
+		up: map[policy.NodeID]meta{}, paths: map[policy.NodeID]pathState{}, warned: map[string]time.Time{}, cutOff: cfg.Blocked,
 	}
 	s, err := readSettings(cfg.Self, cfg.Members)
 	if err != nil {
@@ -130,13 +132,13 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	g.streamKeys.Store(&keys)
 	transport := cfg.Transport
 	if transport == nil {
-		at := s.own
+		g.bound = s.own
 		if cfg.Listen != "" {
-			if at, err = netip.ParseAddrPort(cfg.Listen); err != nil {
+			if g.bound, err = netip.ParseAddrPort(cfg.Listen); err != nil {
 				return nil, fmt.Errorf("gossip: listen %q: host:port expected: %w", cfg.Listen, err)
 			}
 		}
-		if transport, err = listen(at, s.own, &g.blocked, g.filter(), &g.stats, g.log); err != nil {
+		if transport, err = listen(g.bound, s.own, &g.blocked, g.filter(), &g.stats, g.log); err != nil {
 			return nil, err
 		}
 	}
@@ -148,7 +150,7 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 		transport.Shutdown()
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
-	g.sender = newSender(g.sendDatagram, g.sendStream, &g.stats, g.log)
+	g.sender = newSender(g.sendDatagram, g.sendStream, &g.stats, g.logSendError)
 	return g, nil
 }
 
@@ -183,6 +185,7 @@ func (g *Gossip) memberlistConfig(transport memberlist.Transport, own netip.Addr
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict = d, d, d, d, d
 	c.Logger = log.New(logWriter{g, admit.Log(g.log)}, "", 0)
 	c.TCPTimeout = tcpTimeout
+	c.UDPBufferSize = datagram // the default of 1,400 does not pass many tunnels
 	c.EnableCompression = false
 	c.DeadNodeReclaimTime = time.Second // only the configuration changes a node's address: see checkNode
 	c.DNSConfigPath = ""
@@ -210,6 +213,9 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group, _ := errgroup.WithContext(work)
 	group.Go(func() error { g.sender.run(work); return nil })
 	group.Go(func() error { g.rejoin(work); return nil })
+	if g.bound.IsValid() {
+		group.Go(func() error { g.watchPaths(work); return nil })
+	}
 	<-ctx.Done()
 	stop()
 	group.Wait()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -61,12 +62,12 @@ func listen(addr, own netip.AddrPort, blocked *atomic.Pointer[blockList], allowe
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	if err := udp.SetReadBuffer(udpBuffer); err != nil {
-		log.Debug("gossip receive buffer", "err", err)
+		log.Warn("gossip receive buffer not enlarged", "err", err)
 	}
 	// The kernel keeps datagrams for a dead host on the same link while it asks for its address, up to the default
 	// size of this buffer (unres_qlen_bytes in arp(7)). They would hold up those for all other nodes.
 	if err := udp.SetWriteBuffer(udpBuffer); err != nil {
-		log.Debug("gossip send buffer", "err", err)
+		log.Warn("gossip send buffer not enlarged", "err", err)
 	}
 	n := &network{
 		addr: unmapped(bound), own: own, udp: udp, tcp: admit.Listen(tcp, maxHandshakes, log),
@@ -132,7 +133,7 @@ func (n *network) accept() {
 	}
 }
 
-// authenticate passes an accepted stream to memberlist if its client has a gossip key.
+// authenticate dispatches an accepted stream if its client has a gossip key.
 func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
 	s, err := n.open(conn, from, n.own, time.Now().Add(tcpTimeout), serverHandshake)
 	if err != nil {
@@ -142,11 +143,29 @@ func (n *network) authenticate(conn *admit.Conn, from netip.AddrPort) {
 		return
 	}
 	conn.Authenticated("node at " + hostOf(from).String())
+	if err := n.dispatch(s, hostOf(from)); err != nil {
+		n.log.Info("gossip stream has ended early", "from", hostOf(from), "err", err)
+	}
+}
+
+// dispatch answers an echo, and passes any other stream to memberlist, which then closes it.
+func (n *network) dispatch(s *stream, from netip.Addr) error {
+	_ = s.SetDeadline(time.Now().Add(echoTimeout)) // if the stream is closed, Peek fails too
+	first, err := s.buffered.Peek(1)
+	if err != nil {
+		s.Close()
+		return err
+	}
+	if first[0] == echoFrame {
+		defer s.Close()
+		return answerEcho(s.buffered, s.Conn, func(port uint16) PathFault { return n.filter.faultTo(netip.AddrPortFrom(from, port)) })
+	}
 	select {
 	case n.incoming <- s:
 	case <-n.ctx.Done():
 		s.Close()
 	}
+	return nil
 }
 
 // open returns the stream of a connection after its handshake. After an error it closes the connection.
@@ -172,15 +191,16 @@ func (n *network) open(conn net.Conn, peer, server netip.AddrPort, deadline time
 // stream is a connection that the network tracks until it is closed.
 type stream struct {
 	net.Conn
-	n      *network
-	frames frameReader
-	once   sync.Once
+	n        *network
+	buffered *bufio.Reader // of Conn, after the handshake
+	frames   frameReader
+	once     sync.Once
 }
 
 // track registers a connection for Shutdown. ok is false after Shutdown.
 func (n *network) track(conn net.Conn, peer netip.AddrPort) (s *stream, ok bool) {
-	s = &stream{Conn: conn, n: n}
-	s.frames = frameReader{stream: conn, reject: func() { n.filter.dropped(hostOf(peer), errEncryption) }}
+	s = &stream{Conn: conn, n: n, buffered: bufio.NewReader(conn)}
+	s.frames = frameReader{stream: s.buffered, reject: func() { n.filter.dropped(hostOf(peer), errEncryption) }}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	select {
@@ -219,7 +239,7 @@ func (s *stream) Write(b []byte) (int, error) {
 
 // FinalAdvertiseAddr returns the address that memberlist announces to other nodes.
 func (n *network) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return n.addr.Addr().AsSlice(), int(n.addr.Port()), nil
+	return n.own.Addr().AsSlice(), int(n.own.Port()), nil
 }
 
 // WriteTo sends a datagram.

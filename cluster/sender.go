@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"context"
-	"log/slog"
 	"sync"
-	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -17,7 +15,7 @@ type sender struct {
 	datagram func(to policy.NodeID, data []byte) error
 	stream   func(to policy.NodeID, data []byte) error
 	stats    *counters
-	log      *slog.Logger
+	failed   func(to policy.NodeID, network string, err error)
 
 	mu      sync.Mutex // guards the fields below
 	votes   map[policy.NodeID][]byte
@@ -47,9 +45,9 @@ const (
 	maxStreamBytes = 16 << 20
 )
 
-func newSender(datagram, stream func(policy.NodeID, []byte) error, stats *counters, log *slog.Logger) *sender {
+func newSender(datagram, stream func(policy.NodeID, []byte) error, stats *counters, failed func(policy.NodeID, string, error)) *sender {
 	return &sender{
-		datagram: datagram, stream: stream, stats: stats, log: log,
+		datagram: datagram, stream: stream, stats: stats, failed: failed,
 		votes: map[policy.NodeID][]byte{}, streams: map[policy.NodeID]*streamQueue{}, wake: make(chan struct{}, 1),
 	}
 }
@@ -115,7 +113,7 @@ func (s *sender) run(ctx context.Context) {
 		}
 		if err := s.datagram(to, data); err != nil {
 			s.stats.failed.Add(1)
-			s.log.Debug("gossip datagram not sent", "to", to, "octets", len(data), "err", err)
+			s.failed(to, "udp", err)
 		}
 	}
 }
@@ -148,10 +146,9 @@ func (s *sender) drain(to policy.NodeID, q *streamQueue) {
 		if data == nil {
 			return
 		}
-		begun := time.Now()
 		if err := s.stream(to, data); err != nil {
 			s.stats.failed.Add(1)
-			s.log.Debug("gossip stream failed", "to", to, "octets", len(data), "after", time.Since(begun), "err", err)
+			s.failed(to, "tcp", err)
 			s.mu.Lock()
 			s.stats.dropped.Add(uint64(len(q.queue)))
 			q.queue, q.bytes = nil, 0

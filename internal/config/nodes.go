@@ -25,6 +25,9 @@ type Node struct {
 	Exposed   bool        // a name server in a DMZ: other nodes accept no orders, moves or runs from it
 }
 
+// GossipAddress returns the address to which other nodes send gossip.
+func (n Node) GossipAddress() netip.AddrPort { return netip.AddrPortFrom(n.Address, n.Port) }
+
 // StoreAddress returns the address on which the node serves its directories.
 func (n Node) StoreAddress() netip.AddrPort { return netip.AddrPortFrom(n.Address, n.StorePort) }
 

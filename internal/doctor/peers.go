@@ -17,12 +17,10 @@ import (
 // peer is another node. Several tests need the answers below, so each is requested once.
 type peer struct {
 	config.Node
-	handshake func() error                  // of gossip over TCP
-	stamp     func() (time.Duration, error) // offset of its clock; nil unless both nodes measure links
-	member    func() (api.Member, bool)     // as the running node reports it
+	path   func() cluster.Path           // of gossip
+	stamp  func() (time.Duration, error) // offset of its clock; nil unless both nodes measure links
+	member func() (api.Member, bool)     // as the running node reports it
 }
-
-func (p *peer) gossip() netip.AddrPort { return netip.AddrPortFrom(p.Address, p.Port) }
 
 func (d *doctor) findPeers() {
 	s := d.Settings
@@ -41,10 +39,8 @@ func (d *doctor) findPeers() {
 			continue
 		}
 		p := &peer{Node: n}
-		p.handshake = sync.OnceValue(func() error {
-			ctx, cancel := d.request(d.ctx)
-			defer cancel()
-			return cluster.Handshake(ctx, s.Cluster.KeysFile, s.Node.Address, p.gossip())
+		p.path = sync.OnceValue(func() cluster.Path {
+			return cluster.CheckPath(d.ctx, s.Cluster.KeysFile, s.Node.GossipAddress(), p.GossipAddress(), d.Timeout)
 		})
 		if node.MeasuresLinks(s, s.Node) && node.MeasuresLinks(s, n) {
 			p.stamp = sync.OnceValues(func() (offset time.Duration, err error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -50,14 +51,10 @@ type portTest struct {
 	ask func(context.Context, port) error
 }
 
-// portsOf returns the ports of another node, without that of the handshake.
+// portsOf returns the ports of another node, without those of gossip.
 func (d *doctor) portsOf(p *peer) []portTest {
 	s := d.Settings
-	list := []portTest{{port{"gossip", "udp", p.gossip()}, func(ctx context.Context, to port) error {
-		return d.datagrams(ctx, func(ctx context.Context) error {
-			return cluster.Ping(ctx, s.Cluster.KeysFile, s.Node.Address, to.address)
-		})
-	}}}
+	var list []portTest
 	if p.stamp != nil {
 		list = append(list, portTest{port{"STAMP", "udp", netip.AddrPortFrom(p.Address, s.Cluster.StampPort)}, func(context.Context, port) error {
 			_, err := p.stamp()
@@ -96,12 +93,9 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 		go func() { answer <- t.ask(ctx, t.port) }()
 		return answer
 	})
-	if errors.Is(p.handshake(), cluster.ErrWrongKey) { // the ping would only wait for its time limit
-		answers[0] = make(chan error)
-		close(answers[0])
-	}
-	errs := append([]error{p.handshake()}, words.Each(answers, func(answer chan error) error { return <-answer })...)
-	tests = slices.Insert(tests, 0, portTest{port: port{"gossip", "tcp", p.gossip()}})
+	path := p.path()
+	errs := append([]error{path.Stream, path.Datagram}, words.Each(answers, func(answer chan error) error { return <-answer })...)
+	tests = slices.Insert(tests, 0, portTest{port: port{"gossip", "tcp", p.GossipAddress()}}, portTest{port: port{"gossip", "udp", p.GossipAddress()}})
 	if !slices.Contains(errs, nil) {
 		return []Finding{d.absent(p, errs[0]).of(tests[0].String())}
 	}
@@ -116,9 +110,31 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 			found = append(found, d.portFinding(p, t.port, errs[i]).of(t.String()))
 		}
 	}
-	if m, known := p.member(); known && m.State != api.Alive && errs[0] == nil && errs[1] == nil {
+	found = append(found, d.pathFindings(p, path)...)
+	if m, known := p.member(); known && m.State != api.Alive && path == (cluster.Path{}) {
 		found = append(found, failed("its ports answer, but the running node gets no valid message from it",
 			"run pharos doctor there. Its public_key, its site and cluster.name must be the same in both configurations"))
+	}
+	return found
+}
+
+// pathFindings returns the faults of gossip that the ports of another node do not show.
+func (d *doctor) pathFindings(p *peer, path cluster.Path) (found []Finding) {
+	add := func(object string, from, to config.Node, fault cluster.PathFault) {
+		broken := cluster.BrokenPath{From: from.Name, To: to.Name, Source: from.GossipAddress(), Target: to.GossipAddress(), Fault: fault}
+		found = append(found, failed(broken.Cause(), broken.Remedy()).of(object))
+	}
+	own := d.Settings.Node
+	switch {
+	case path.Segment != nil:
+		add("large packets", own, p.Node, cluster.SegmentsDropped)
+	case path.LargeDatagram != nil:
+		add("large packets", own, p.Node, cluster.LargeDatagramsDropped)
+	case path.Stream == nil && path.Datagram == nil:
+		found = append(found, passed("arrive").of("large packets"))
+	}
+	if path.Reverse != cluster.NoPathFault {
+		add("gossip to this node", p.Node, own, path.Reverse)
 	}
 	return found
 }
@@ -127,7 +143,7 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 func (d *doctor) absent(p *peer, err error) Finding {
 	switch {
 	case !errors.Is(err, syscall.ECONNREFUSED):
-		return d.portFinding(p, port{"gossip", "tcp", p.gossip()}, err)
+		return d.portFinding(p, port{"gossip", "tcp", p.GossipAddress()}, err)
 	case d.running():
 		return failed("connection refused, and no other port answers", fmt.Sprintf("start %s, or correct its address, or open its firewall", p.Name))
 	}
@@ -143,8 +159,9 @@ func (d *doctor) portFinding(p *peer, at port, err error) Finding {
 	case errors.Is(err, cluster.ErrWrongKey):
 		return failed("it has another gossip key", "copy the same cluster.keys_file to all nodes, and restart those that had another")
 	case at.purpose == "gossip" && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
-		return failed("it closes the connection", fmt.Sprintf("its configuration must have %s for %s and %s for itself, and NAT must not change them",
-			own.Address, own.Name, p.gossip()))
+		return failed("it closes the connection", fmt.Sprintf("its configuration must have %s for %s and %s for itself, and packets of this host must arrive from that address. "+
+			"It also needs the first gossip key of this host",
+			own.Address, own.Name, p.GossipAddress()))
 	case errors.Is(err, errNotOurs):
 		return failed(err, "run pharos doctor there: it lacks the zone, or another DNS server has the port")
 	case errors.Is(err, syscall.ECONNREFUSED):

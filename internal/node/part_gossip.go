@@ -13,6 +13,7 @@ import (
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/admit"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -39,6 +40,8 @@ type gossip struct {
 	open    func(blocked []policy.SiteID) (*cluster.Gossip, error)
 	log     *slog.Logger
 
+	limitedLog *slog.Logger // for errors that repeat with each message
+
 	fault fault // the sockets can't be opened
 
 	mu        sync.Mutex      // guards the fields below
@@ -61,7 +64,7 @@ func (n *Node) gossipPart(b *builder) (part, error) {
 	log := n.log.With("part", "gossip")
 	decoder := cluster.NewDecoder(settings.Node.Name, n.loop.Replica.Keyring())
 	n.gossip = &gossip{
-		loop: n.loop, decoder: decoder, direct: n.loop.Replica.Direct(), log: log,
+		loop: n.loop, decoder: decoder, direct: n.loop.Replica.Direct(), log: log, limitedLog: admit.Log(log),
 		blocked: n.loop.State.BlockedSites(), // drills continue after a restart; the loop does not run yet
 		open: func(blocked []policy.SiteID) (*cluster.Gossip, error) {
 			s := n.state().running.settings
@@ -93,6 +96,9 @@ func (g *gossip) withKeys(s *config.Settings, do func(on *cluster.Gossip, path s
 }
 
 func (g *gossip) alarms() []policy.AlarmStatus {
+	if on := g.current(); on != nil {
+		return on.Alarms()
+	}
 	next := retryAdvice
 	if _, err := g.fault.get(); errors.Is(err, fs.ErrNotExist) {
 		next = "copy the file from another node, with mode 0600; the node tries again every few seconds"
@@ -201,8 +207,8 @@ func (g *gossip) sendDirect(to policy.NodeID, channel cluster.Channel, message [
 		return
 	}
 	p, err := g.direct.Packet(to, channel, message)
-	if err != nil { // a former voter, or a node without a public key
-		g.log.Debug("a message to a voter is not sent", "error", err)
+	if err != nil { // a former voter, a node without a public key, or a message that is too large
+		g.limitedLog.Warn("a message to a voter is not sent", "error", err)
 		return
 	}
 	on.Send([]cluster.Packet{p})
