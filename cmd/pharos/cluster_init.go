@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -120,6 +121,9 @@ func nodeAddresses(args []string) ([]netip.Addr, error) {
 			return nil, usagef("found %s twice, expected one address per node", address)
 		}
 		all = append(all, address)
+		if err := config.CheckNodeAddress(address, all[0]); err != nil {
+			return nil, usagef("%v", err)
+		}
 	}
 	if len(all) < 2 {
 		return nil, usagef("expected the addresses of all nodes, this node first, such as: pharos cluster init 10.1.0.5 10.2.0.5 10.3.0.5")

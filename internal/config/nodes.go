@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"crypto/ed25519"
 	"encoding/base64"
+	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/machine"
@@ -111,6 +113,7 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 		if first, twice := seen[here]; twice && m.Address.IsValid() {
 			r.errorf(v.get("address"), "found %s, which is already the address of the node at %s: set another address or port", m.Address, first)
 		}
+		r.validateReachable(v.get("address"), m.Address)
 		if v.has("address") {
 			seen[here] = v.get("address").at
 		}
@@ -118,6 +121,31 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 			r.errorf(v, `"address" is missing: the other nodes need it`)
 		}
 	}
+}
+
+// validateReachable rejects the address of a node that can't exchange packets with the first node.
+func (r *settingsReader) validateReachable(at *yamlNode, address netip.Addr) {
+	if !r.s.Gossips() || !address.IsValid() {
+		return
+	}
+	first := slices.IndexFunc(r.s.Nodes, func(n Node) bool { return n.Address.IsValid() })
+	if err := CheckNodeAddress(address, r.s.Nodes[first].Address); err != nil {
+		r.errorf(at, "%v", err)
+	}
+}
+
+// CheckNodeAddress returns an error if a node can't form a cluster with the first node. Each node
+// sends and receives gossip on one address.
+func CheckNodeAddress(address, first netip.Addr) error {
+	switch {
+	case address.Is6() && address.IsLinkLocalUnicast():
+		return fmt.Errorf("found %s, expected an address that is not link-local", address)
+	case address.Is4() != first.Is4():
+		return fmt.Errorf("found %s, expected an %s address like %s: all nodes need the same address family", address, addressFamily(first), first)
+	case address.IsLoopback() != first.IsLoopback():
+		return fmt.Errorf("found %s and %s, expected loopback addresses for all nodes or for none: other hosts can't reach them", address, first)
+	}
+	return nil
 }
 
 // roles reads a list of roles.
