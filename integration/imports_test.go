@@ -58,7 +58,7 @@ var mayImport = map[string][]string{
 	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"drill/sandbox":         {},
 	"plan":                  {"policy", "recovery", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded", "replication/appfolder"},
-	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded"},
+	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded", "safeguard/admit"},
 	"database/register":     {"policy", "safeguard/bounded"},
 	"safeguard/admit":       {},
 	"internal/agent":        {"policy", "safeguard/admit"},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/safeguard/admit"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -18,6 +19,7 @@ import (
 type Manager struct {
 	cluster      Cluster
 	log          *slog.Logger
+	limitedLog   *slog.Logger // for errors that repeat with each message
 	reconfigured chan struct{}
 	limits       limits
 
@@ -28,7 +30,7 @@ type Manager struct {
 
 // New returns a manager that does nothing until Run.
 func New(cfg Config, c Cluster, log *slog.Logger) *Manager {
-	return &Manager{cluster: c, log: log, cfg: cfg, reconfigured: make(chan struct{}, 1), limits: newLimits(), owners: map[string]*owner{}}
+	return &Manager{cluster: c, log: log, limitedLog: admit.Log(log), cfg: cfg, reconfigured: make(chan struct{}, 1), limits: newLimits(), owners: map[string]*owner{}}
 }
 
 // Run works until ctx ends.
@@ -101,7 +103,7 @@ func (m *Manager) Reconfigure(cfg Config) {
 func (m *Manager) Receive(from policy.NodeID, message []byte) {
 	s, err := parseSighting(message)
 	if err != nil {
-		m.log.Debug("dropped the checks of another voter", "node", from, "error", err)
+		m.limitedLog.Warn("dropped the checks of another voter", "node", from, "error", err)
 	} else if o := m.owner(s.Database); o != nil {
 		o.watcher.receive(from, s)
 	}
