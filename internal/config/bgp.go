@@ -229,7 +229,7 @@ func (r *settingsReader) vip(vips []netip.Addr, n *yamlNode) []netip.Addr {
 		r.errorf(r.checkAddresses[i].at, "%s is a VIP (%s), so a node that announces it would check its own load balancer for the whole site: "+
 			"set check_address to the addresses of the load balancers", a, n.at)
 	}
-	if i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return m.Address == a }); i >= 0 && r.s.Gossips() {
+	if i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return m.Address == a || m.Listen == a }); i >= 0 && r.s.Gossips() {
 		r.errorf(n, "found %s, the address of the node %s, expected another address: nodes that announce a VIP can't reach it on other hosts", a, r.s.Nodes[i].Name)
 	}
 	r.warnVIPInNetwork(n, a)

@@ -42,8 +42,8 @@ func (r *settingsReader) listen(dst *[]netip.AddrPort, port uint16) decodeFunc {
 	}
 }
 
-// addressPlaceholder stands for the address of the node that reads the configuration. Nodes on the
-// same host can therefore share a file.
+// addressPlaceholder stands for the listen address of the node that reads the configuration. Nodes on
+// the same host can therefore share a file.
 const addressPlaceholder = "{address}"
 
 // placeholderPort reads the port after addressPlaceholder. The returned address is invalid until
@@ -60,12 +60,12 @@ func (r *settingsReader) placeholderPort(n *yamlNode, rest string, port uint16) 
 	return netip.AddrPortFrom(netip.Addr{}, port), true
 }
 
-// replacePlaceholders replaces addressPlaceholder by the address of this node.
+// replacePlaceholders replaces addressPlaceholder by the listen address of this node.
 func (r *settingsReader) replacePlaceholders() {
 	if r.firstPlaceholder == nil {
 		return
 	}
-	own := r.s.Node.Address
+	own := r.s.Node.Listen
 	if !own.IsValid() {
 		if r.s.Node.Name != "" {
 			r.errorf(r.firstPlaceholder, "found %s, but the node %s has no address in nodes", r.firstPlaceholder.describe(), r.s.Node.Name)

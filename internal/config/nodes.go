@@ -18,7 +18,8 @@ import (
 type Node struct {
 	Name      policy.NodeID
 	Site      policy.SiteID
-	Address   netip.Addr        // invalid if not configured
+	Address   netip.Addr        // at which other nodes reach it; invalid if not configured
+	Listen    netip.Addr        // of its sockets; it differs from Address only behind NAT
 	Port      uint16            // for gossip
 	StorePort uint16            // for its directories
 	PublicKey ed25519.PublicKey // nil if not configured
@@ -30,7 +31,10 @@ type Node struct {
 // GossipAddress returns the address to which other nodes send gossip.
 func (n Node) GossipAddress() netip.AddrPort { return netip.AddrPortFrom(n.Address, n.Port) }
 
-// StoreAddress returns the address on which the node serves its directories.
+// ListenOn returns the address for a socket of the node.
+func (n Node) ListenOn(port uint16) netip.AddrPort { return netip.AddrPortFrom(n.Listen, port) }
+
+// StoreAddress returns the address at which other nodes reach its directories.
 func (n Node) StoreAddress() netip.AddrPort { return netip.AddrPortFrom(n.Address, n.StorePort) }
 
 // Roles lists the parts that a node runs.
@@ -64,6 +68,7 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 		r.object(v, "nodes.NAME",
 			required("site", r.siteRef(&m.Site)),
 			optional("address", r.address(&m.Address)),
+			optional("listen", r.address(&m.Listen)),
 			optional("port", integer(r.decoder, &m.Port, 1, 65535)),
 			optional("store_port", integer(r.decoder, &m.StorePort, 1, 65535)),
 			optional("public_key", r.publicKey(&m.PublicKey)),
@@ -71,6 +76,8 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			optional("libvirt", r.libvirt(&m.Libvirt)),
 			optional("exposed", r.boolean(&m.Exposed)),
 		)
+		m.Listen = cmp.Or(m.Listen, m.Address)
+		r.validateListen(v, m)
 		r.reject(v, "libvirt", !m.Roles.Replicate, "needs the role replicate: add it to nodes.%s.roles", name)
 		if m.Exposed {
 			r.requireOnlyDNS(v.get("roles"), m.Roles)
@@ -84,6 +91,25 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 	}
 	if len(r.s.Nodes) > 0 && len(r.s.InternalNodes()) == 0 {
 		r.errorf(n, "found only exposed nodes, expected at least one node that accepts orders")
+	}
+}
+
+// validateListen rejects a listen address to which NAT can't translate the address of a node.
+func (r *settingsReader) validateListen(v *yamlNode, m Node) {
+	r.reject(v, "listen", !v.has("address"), `requires "address", at which the other nodes reach this node`)
+	if !m.Address.IsValid() {
+		return
+	}
+	sameHost := slices.IndexFunc(r.s.Nodes, func(o Node) bool { return o.Address == m.Address })
+	switch at := cmp.Or(v.get("listen"), v); {
+	case sameHost >= 0 && r.s.Nodes[sameHost].Listen != m.Listen:
+		other := r.s.Nodes[sameHost]
+		r.errorf(at, "found the listen address %s, expected %s: the node %s has the same address, so it is on the same host", m.Listen, other.Listen, other.Name)
+	case m.Listen == m.Address:
+	case m.Listen.Is4() != m.Address.Is4():
+		r.errorf(at, "found %s, expected an %s address like %s", m.Listen, addressFamily(m.Address), m.Address)
+	case m.Listen.IsLoopback() && !m.Address.IsLoopback(), m.Listen.Is6() && m.Listen.IsLinkLocalUnicast():
+		r.errorf(at, "found %s, expected the address to which NAT translates %s", m.Listen, m.Address)
 	}
 }
 
@@ -109,7 +135,7 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 		m := &r.s.Nodes[i]
 		m.Port, m.StorePort = cmp.Or(m.Port, r.s.Cluster.Port), cmp.Or(m.StorePort, r.s.Cluster.StorePort)
 		v := root.get("nodes").get(string(m.Name))
-		here := netip.AddrPortFrom(m.Address, m.Port)
+		here := m.GossipAddress()
 		if first, twice := seen[here]; twice && m.Address.IsValid() {
 			r.errorf(v.get("address"), "found %s, which is already the address of the node at %s: set another address or port", m.Address, first)
 		}

@@ -40,12 +40,12 @@ func (d *doctor) findPeers() {
 		}
 		p := &peer{Node: n}
 		p.path = sync.OnceValue(func() cluster.Path {
-			return cluster.CheckPath(d.ctx, s.Cluster.KeysFile, s.Node.GossipAddress(), p.GossipAddress(), d.Timeout)
+			return cluster.CheckPath(d.ctx, s.Cluster.KeysFile, s.Node.ListenOn(s.Node.Port), p.GossipAddress(), d.Timeout)
 		})
 		if node.MeasuresLinks(s, s.Node) && node.MeasuresLinks(s, n) {
 			p.stamp = sync.OnceValues(func() (offset time.Duration, err error) {
 				err = d.datagrams(d.ctx, func(ctx context.Context) (err error) {
-					offset, err = link.ClockOffset(ctx, s.Node.Address, netip.AddrPortFrom(n.Address, s.Cluster.StampPort))
+					offset, err = link.ClockOffset(ctx, s.Node.Listen, netip.AddrPortFrom(n.Address, s.Cluster.StampPort))
 					return err
 				})
 				return offset, err

@@ -31,7 +31,7 @@ func (d *doctor) ports() {
 	s := d.Settings
 	switch {
 	case len(d.peers) == 0:
-	case bind(port{network: "udp", address: netip.AddrPortFrom(s.Node.Address, 0)}) != nil:
+	case bind(port{network: "udp", address: s.Node.ListenOn(0)}) != nil:
 		d.add("other nodes", notTested("they answer only to the address of a node", "run pharos doctor on the host of "+string(s.Node.Name)))
 	case cluster.CheckKeysFile(s.Cluster.KeysFile) != nil:
 		d.add("other nodes", notTested("this host can't use its gossip keys", "run pharos doctor keys"))
@@ -78,7 +78,7 @@ func (d *doctor) portsOf(p *peer) []portTest {
 // they do not include the address of the node.
 func (d *doctor) listenerOf(p *peer, listen []netip.AddrPort) netip.AddrPort {
 	for _, l := range listen {
-		if a := l.Addr(); a == d.Settings.Node.Address || a == p.Address || a.IsUnspecified() && a.Is4() == p.Address.Is4() {
+		if a := l.Addr(); a == d.Settings.Node.Listen || a == p.Listen || a.IsUnspecified() && a.Is4() == p.Address.Is4() {
 			return netip.AddrPortFrom(p.Address, l.Port())
 		}
 	}

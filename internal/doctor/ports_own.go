@@ -26,11 +26,11 @@ func (d *doctor) ownPorts() {
 func (d *doctor) listeners() (list []port) {
 	s := d.Settings
 	if s.Gossips() {
-		at := netip.AddrPortFrom(s.Node.Address, s.Node.Port)
+		at := s.Node.ListenOn(s.Node.Port)
 		list = append(list, port{"gossip", "tcp", at}, port{"gossip", "udp", at})
 	}
 	if node.MeasuresLinks(s, s.Node) {
-		list = append(list, port{"STAMP", "udp", netip.AddrPortFrom(s.Node.Address, s.Cluster.StampPort)})
+		list = append(list, port{"STAMP", "udp", s.Node.ListenOn(s.Cluster.StampPort)})
 	}
 	if s.Node.Roles.DNS && !s.Observe {
 		for _, at := range s.DNS.Listen {
@@ -41,7 +41,7 @@ func (d *doctor) listeners() (list []port) {
 		list = append(list, port{"API", "tcp", at})
 	}
 	if len(s.Replication.Served(string(s.Node.Name)).Stores) > 0 {
-		list = append(list, port{"stores", "tcp", s.Node.StoreAddress()})
+		list = append(list, port{"stores", "tcp", s.Node.ListenOn(s.Node.StorePort)})
 	}
 	return list
 }
@@ -62,7 +62,8 @@ func (d *doctor) canListen(p port) (f Finding, applies bool) {
 		return failed("another program has the port", fmt.Sprintf("stop that program (ss -lnp --%s sport = %d), or configure another address. "+
 			"If it is this node, set --data-dir", p.network, p.address.Port())), true
 	default:
-		return failed(err, "add the address to an interface, or correct the configuration. If this host is another node, set --node"), true
+		return failed(err, "add the address to an interface, or correct the configuration: behind NAT, a node needs listen. "+
+			"If this host is another node, set --node"), true
 	}
 }
 

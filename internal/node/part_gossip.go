@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -54,6 +55,7 @@ func (n *Node) gossipPart(b *builder) (part, error) {
 		return []setting{
 			{"whether there are other nodes", s.Gossips()},
 			{"the node's address", s.Node.Address},
+			{"the node's listen address", s.Node.Listen},
 			{"the node's port", s.Node.Port},
 		}
 	}}
@@ -70,7 +72,7 @@ func (n *Node) gossipPart(b *builder) (part, error) {
 			s := n.state().running.settings
 			return cluster.NewGossip(cluster.GossipConfig{
 				Cluster: s.Policy.Cluster, Self: s.Node.Name, Members: members(s, n.loop.key),
-				KeysFile: s.Cluster.KeysFile, Blocked: blocked, Decoder: decoder, Log: log,
+				Listen: s.Node.ListenOn(s.Node.Port).String(), KeysFile: s.Cluster.KeysFile, Blocked: blocked, Decoder: decoder, Log: log,
 				Direct: n.gossip.direct, Deliver: n.promoter.receive,
 			})
 		},
@@ -100,7 +102,10 @@ func (g *gossip) alarms() []policy.AlarmStatus {
 		return on.Alarms()
 	}
 	next := retryAdvice
-	if _, err := g.fault.get(); errors.Is(err, fs.ErrNotExist) {
+	switch _, err := g.fault.get(); {
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		next = "add the address to an interface; behind NAT, set listen of this node to the address of its host, and restart it"
+	case errors.Is(err, fs.ErrNotExist):
 		next = "copy the file from another node, with mode 0600; the node tries again every few seconds"
 	}
 	return g.fault.alarm(policy.AlarmStatus{

@@ -57,7 +57,7 @@ func (n *Node) linksPart(b *builder) (part, error) {
 		return p, nil
 	}
 	if MeasuresLinks(b.settings, b.settings.Node) {
-		l.measurer = link.New(link.Config{Address: b.settings.Node.Address, Port: b.settings.Cluster.StampPort}, n.log.With("part", "links"), b.reg)
+		l.measurer = link.New(link.Config{Address: b.settings.Node.Listen, Port: b.settings.Cluster.StampPort}, n.log.With("part", "links"), b.reg)
 	}
 	p.run = func(ctx context.Context) error { return l.run(ctx, n.loop) }
 	p.alarms = l.alarms

@@ -60,7 +60,7 @@ func (n *Node) storesPart(b *builder) (part, error) {
 
 // apply ends all connections if the settings of the server have changed. The other nodes repeat their requests.
 func (s *storeServer) apply(set *config.Settings) {
-	address, served := set.Node.StoreAddress(), set.Replication.Served(string(set.Node.Name))
+	address, served := set.Node.ListenOn(set.Node.StorePort), set.Replication.Served(string(set.Node.Name))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if address != s.address || !reflect.DeepEqual(served, s.served) {

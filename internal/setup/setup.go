@@ -171,6 +171,10 @@ func (s *Setup) checkPrimary(ctx context.Context, settings *config.Settings) err
 	}
 	for _, n := range settings.Nodes {
 		admit(n.Address, s.byNode[n.Name])
+		besideMember := slices.ContainsFunc(s.db.Members, func(m database.Member) bool { return m.Site == n.Site })
+		if n.Listen != n.Address && besideMember { // connections inside a site may not pass its NAT
+			admit(n.Listen, s.byNode[n.Name])
+		}
 	}
 	for _, m := range s.db.Members {
 		host, _, _ := net.SplitHostPort(m.Monitor.Address)

@@ -105,7 +105,7 @@ func (all *dropIns) forSource(s *config.Settings, d replication.Dataset) {
 	onThisHost := func(l database.Login) bool {
 		host, _, _ := net.SplitHostPort(l.Address) // a DSN file may name any host
 		address, err := netip.ParseAddr(host)
-		return err != nil || address == s.Node.Address || address.IsLoopback()
+		return err != nil || address == s.Node.Address || address == s.Node.Listen || address.IsLoopback()
 	}
 	switch db := d.Points.Database; {
 	case db != nil && db.Engine == database.MariaDB && slices.ContainsFunc(db.Logins, onThisHost):

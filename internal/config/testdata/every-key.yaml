@@ -16,7 +16,7 @@ nodes:
   edge-a1: {site: city-a, address: 10.1.0.5, port: 7947, store_port: 7949, public_key: "ed25519:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", roles: [dns, probe, replicate, plan]}
   edge-b1: {site: city-b, address: 10.2.0.5, roles: [dns, probe, bgp, replicate, plan]}
   edge-r1: {site: remote, address: 10.9.0.5, roles: [dns, probe, replicate, plan], libvirt: "qemu:///system"}
-  ns1: {site: city-a, address: 192.0.2.53, exposed: true}
+  ns1: {site: city-a, address: 192.0.2.53, listen: 172.16.0.53, exposed: true}
 links: {dwdm: {between: [city-a, city-b], kind: dwdm, rtt: 2ms, jitter: 0.5ms, loss: 0.1%, bandwidth: 10Gbit/s}}
 alarms: {webhook: "https://chat.example/hook", exec: [/usr/local/bin/page], syslog: local, heartbeat: {url_file: deadman.url}, heartbeat_every: 30s, receivers: {oncall: {alertmanager: "http://192.0.2.9:9093", min_severity: critical}, chat: {slack: {url_file: deadman.url}}}}
 audit: {keep: 400d, most: 100000, syslog: "192.0.2.9:514"}
