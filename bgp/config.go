@@ -40,14 +40,25 @@ type Peer struct {
 const defaultHold = 9 * time.Second
 
 // routerID returns the BGP identifier: four bytes that no other node of the same ASN may have
-// (RFC 6286). An IPv6 address is hashed to get them.
+// (RFC 6286). An address that can't be an identifier is hashed until it can.
 func (c Config) routerID() netip.Addr {
-	if c.Address.Is4() {
-		return c.Address
+	id, h := c.Address, fnv.New32a()
+	for !isHostAddress(id) {
+		_, _ = h.Write(id.AsSlice())
+		id = netip.AddrFrom4([4]byte(h.Sum(nil)))
 	}
-	h := fnv.New32a()
-	_, _ = h.Write(c.Address.AsSlice())
-	return netip.AddrFrom4([4]byte(h.Sum(nil)))
+	return id
+}
+
+// isHostAddress reports whether an address is that of a host in IPv4. Routers that follow RFC 4271,
+// section 6.2, reject other identifiers.
+func isHostAddress(a netip.Addr) bool {
+	if !a.Is4() {
+		return false
+	}
+	const firstMulticast = 224
+	network := a.As4()[0]
+	return network != 0 && network < firstMulticast && !a.IsLoopback()
 }
 
 // State is the state of a VIP on this node. In all states, its address is on the host.

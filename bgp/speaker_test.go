@@ -89,3 +89,17 @@ func TestRouterID(t *testing.T) {
 		}
 	}
 }
+
+func TestRouterIDLooksLikeAHost(t *testing.T) {
+	seen := map[netip.Addr]bool{}
+	for _, first := range []string{"2001:db8:1::", "240.0.0.1"} {
+		address := netip.MustParseAddr(first)
+		for range 2000 {
+			id := Config{Address: address}.routerID()
+			if b := id.As4()[0]; b == 0 || b == 127 || b >= 224 || seen[id] {
+				t.Fatalf("%s: got %s, want a unicast address that no other node has", address, id)
+			}
+			seen[id], address = true, address.Next()
+		}
+	}
+}
