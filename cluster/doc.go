@@ -15,5 +15,5 @@
 // Direct signs the messages between nodes with the role plan, which bypass the replica (direct.go).
 //
 // Gossip transports the packets over memberlist (gossip.go), and tests its paths to the other nodes
-// (path.go). Audit writes the hash chain of one node (audit.go), and Verify checks the chains of all.
+// (path.go). Audit writes the hash chain of one node (audit.go), and Verify checks all chains.
 package cluster

@@ -54,7 +54,7 @@ type Path struct {
 	Reverse       PathFault // of the opposite path, as the other node has found it
 }
 
-// PathFault is the kind of packets that do not pass to a running node. The values are sent in echoes.
+// PathFault is the kind of packets that do not pass to a running node. Echoes carry it.
 type PathFault uint8
 
 // The faults of a path.
@@ -169,7 +169,7 @@ func (t pathTest) requestEcho(conn *net.TCPConn) (PathFault, error) {
 	return reverse, nil
 }
 
-// answerEcho answers a request. faultTo returns the fault of the path to the client with a gossip port.
+// answerEcho answers a request. faultTo returns the fault of the path to the client's port.
 func answerEcho(from io.Reader, to io.Writer, faultTo func(port uint16) PathFault) error {
 	header := make([]byte, echoHeader)
 	if _, err := io.ReadFull(from, header); err != nil {

@@ -97,7 +97,7 @@ func (g *Gossip) testPath(ctx context.Context, id policy.NodeID, to netip.AddrPo
 	}
 	p := pathTest{*g.streamKeys.Load(), g.bound, to, pathTimeout}.run(ctx)
 	if p.Datagram != nil {
-		// A firewall without state may drop the answer to the test, and pass that to the gossip port.
+		// A firewall without state may pass answers only to the gossip port.
 		_, p.Datagram = g.list.Ping(string(id), net.UDPAddrFromAddrPort(to))
 	}
 	return p

@@ -64,7 +64,7 @@ func (s *star) newHost(name string) *host.Host {
 	return h
 }
 
-// start starts all nodes, and waits until they have met. settings replaces the address of some nodes.
+// start starts all nodes, and waits until they have met. settings replaces their addresses.
 func (s *star) start(settings map[string]string, sections string) {
 	s.t.Helper()
 	text := "cluster: {keys_file: gossip.keys}\nsites: {a: {metro: m}, b: {metro: m}, c: {metro: m}}\n" +
@@ -129,7 +129,7 @@ func (s *star) doctor(node, result string) (lines string) {
 	return lines
 }
 
-// TestPartlyBlockedGossip drops some packets of the node a, which is the first to send notifications.
+// TestPartlyBlockedGossip drops some packets of the node a, the first to send notifications.
 // Each node raises an alarm, and doctor names the cause, also after a restart.
 func TestPartlyBlockedGossip(t *testing.T) {
 	tier.System(t)
@@ -151,7 +151,7 @@ func TestPartlyBlockedGossip(t *testing.T) {
 			t.Parallel()
 			s := newStar(t)
 			s.start(nil, "")
-			// Between b and c, a firewall without state passes only the port of gossip. That is no fault.
+			// Between b and c, a firewall without state passes only port 7946: no fault.
 			const stateless = "iifname != to-a oifname != to-a udp dport != 7946 drop; "
 			s.nft("table ip wan { chain cut { type filter hook forward priority 0; " + stateless + c.rules + "; }; }")
 			s.await(func(node string) error {

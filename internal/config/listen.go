@@ -42,8 +42,8 @@ func (r *settingsReader) listen(dst *[]netip.AddrPort, port uint16) decodeFunc {
 	}
 }
 
-// addressPlaceholder stands for the listen address of the node that reads the configuration. Nodes on
-// the same host can therefore share a file.
+// addressPlaceholder stands for the listen address of the node that reads the configuration.
+// Nodes on the same host can therefore share a file.
 const addressPlaceholder = "{address}"
 
 // placeholderPort reads the port after addressPlaceholder. The returned address is invalid until

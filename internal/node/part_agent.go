@@ -41,7 +41,7 @@ func (n *Node) agentPart(b *builder) (part, error) {
 	return p, nil
 }
 
-// agentAddress returns the node's listen address, like gossip, because the checks have no authentication.
+// agentAddress returns only the node's listen address, because the checks have no authentication.
 func agentAddress(s *config.Settings) string {
 	return netip.AddrPortFrom(cmp.Or(s.Node.Listen, netip.MustParseAddr("127.0.0.1")), uint16(s.AgentPort)).String()
 }
