@@ -70,9 +70,17 @@ type source struct {
 	revision *policy.Revision
 	content  *transfer.Content // the last that could be made
 	current  bool              // content is that of zone and revision
-	stamp    policy.Stamp
-	newest   Version
+	// recent has the contents before it that differ only in TXT values, the oldest first. During a
+	// flood of updates, each version is outdated before it is stored. Secondaries must still get
+	// its addresses.
+	recent  []*transfer.Content
+	offered *transfer.Content // at the last step; nil if transfers are refused
+	stamp   policy.Stamp
+	newest  Version
 }
+
+// maxRecent covers a second of updates at three nodes.
+const maxRecent = 64
 
 // NewPublisher returns a Publisher that does nothing until Run and Wake are called.
 func NewPublisher(node Node, primary *transfer.Primary, clock func() time.Time, log *slog.Logger) *Publisher {
@@ -147,10 +155,31 @@ func (s *source) update(z *zones.Zone, r *policy.Revision) error {
 		return nil
 	}
 	content, err := transfer.NewContent(z, r, s.content)
-	if err == nil {
-		s.content, s.current = content, true
+	if err != nil {
+		return err
 	}
-	return err
+	switch {
+	case s.content == nil || !content.SameExceptTexts(s.content):
+		s.recent = nil
+	case content.Digest() != s.content.Digest():
+		s.recent = append(s.recent[max(0, len(s.recent)-maxRecent+1):], s.content)
+	}
+	s.content, s.current = content, true
+	return nil
+}
+
+// selectOffer sets the content to transfer, and changes fx if that is a recent content.
+func (s *source) selectOffer(fx *Effects) {
+	i := slices.IndexFunc(s.recent, func(c *transfer.Content) bool { return c.Digest() == s.newest.Digest })
+	switch {
+	case fx.Transfer:
+		s.offered, s.recent = s.content, nil
+	case s.current && i >= 0:
+		s.offered = s.recent[i]
+		fx.Transfer, fx.Serial = true, s.newest.Serial()
+	default:
+		s.offered = nil
+	}
 }
 
 // identify returns the content for the rules. It has no digest if the zone can't be transferred.
@@ -185,6 +214,7 @@ func (p *Publisher) step(v View) (map[string]Effects, time.Duration) {
 		}
 		p.rules[name].SetSecondaries(secondariesOf(v.Config.Zones[name]), now)
 		fx := p.rules[name].Step(v.Cluster, s.newest, s.identify(), now)
+		s.selectOffer(&fx)
 		if fx.Transfer {
 			own.Zones[name] = fx.Serial
 		}
@@ -222,7 +252,7 @@ func (p *Publisher) carryOut(ctx context.Context, effects map[string]Effects) {
 	for name, fx := range effects {
 		s := p.sources[name]
 		if serials[name] = fx.Serial; fx.Transfer {
-			p.primary.Offer(s.content, fx.Serial)
+			p.primary.Offer(s.offered, fx.Serial)
 		} else {
 			p.primary.Refuse(name)
 		}

@@ -68,6 +68,12 @@ func (c *Content) Digest() [32]byte { return c.digest }
 // signatures; 0 if there are none.
 func (c *Content) Answers() uint64 { return c.answers }
 
+// SameExceptTexts reports whether two contents have the same zone and addresses, so that at most the
+// TXT values of updates differ.
+func (c *Content) SameExceptTexts(other *Content) bool {
+	return c.static == other.static && c.answers == other.answers
+}
+
 // staticContent returns a content whose steered names have no answers.
 func staticContent(z *zones.Zone) *Content {
 	c := &Content{zone: z}
