@@ -82,9 +82,9 @@ func (v *view) ipv6Problem() []Problem {
 	}
 	subject := either(len(affected) == 1, p.Items[0].Name, words.Count(len(affected), "service"))
 	p.Title = fmt.Sprintf("IPv6 is %s for %s at %s", state, subject, words.And(words.Unique(sites)))
-	p.Advice = "Failover still works, if necessary to an endpoint without IPv6."
+	p.Advice = "Endpoints that work over IPv4 can still be answered."
 	if cut := v.withoutIPv6(); len(cut) > 0 {
-		p.Stage, p.Advice = 1, addSentence("Clients without IPv4 can't reach "+shorten(cut)+".", p.Advice)
+		p.Stage, p.Advice = 1, addSentence("The checks reach no answered endpoint of "+shorten(cut)+" over IPv6.", p.Advice)
 	}
 	p.Command = explain(affected)
 	return []Problem{p}

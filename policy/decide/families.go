@@ -103,33 +103,82 @@ func (s *State) viewBestFamilies(in *serviceInfo, b bound, c chain) []endpointVi
 			list[e].ipv4, list[e].ipv6 = views[policy.IPv4][e].health, views[policy.IPv6][e].health
 		}
 	}
-	// The answer works for most clients, so the step back to both families is a return. A site that
-	// was dead must not reclaim the traffic sooner because it has IPv6.
-	ipv4, all := views[policy.IPv4], views[policy.AllFamilies]
-	if c.family() == policy.IPv4 && anyView(ipv4, isInService) {
-		for e := range all {
-			if isUp(&all[e]) {
-				ipv4[e].complete, ipv4[e].since = true, all[e].since
-			}
-		}
-		s.checkReadmissions(in, b, c, ipv4)
-		if !anyView(ipv4, func(v *endpointView) bool { return v.complete && (v.inSet || v.ready) }) {
-			return ipv4
-		}
+	if s.staysOnIPv4(in, b, c, views[policy.IPv4], views[policy.AllFamilies]) {
+		return views[policy.IPv4]
 	}
-	best := views[bestFamily(c, views)]
+	best := views[in.bestFamily(c, views)]
 	s.checkReadmissions(in, b, c, best)
 	return best
 }
 
-// bestFamily returns the first of familyOrder in which an eligible endpoint is up, or may be.
-func bestFamily(c chain, views map[policy.Family][]endpointView) policy.Family {
+// staysOnIPv4 reports whether an answer that lacks only IPv6 must wait for the endpoints with both
+// families. It works for most clients, so a site that was dead must not reclaim the traffic sooner
+// because it has IPv6. If the answer lacks IPv6, it adds the readmissions to ipv4.
+func (s *State) staysOnIPv4(in *serviceInfo, b bound, c chain, ipv4, all []endpointView) bool {
+	lacksIPv6 := false
+	for e := range all {
+		lacksIPv6 = lacksIPv6 || isInService(&ipv4[e]) && all[e].health == policy.Down
+	}
+	if !lacksIPv6 {
+		return false
+	}
+	// The failure of IPv6 is a failover, unless that would leave files behind. Its repair is a return.
+	isReturn := c.family() == policy.IPv4 || len(in.Needs.Datasets) > 0
+	var complete []int
+	for e := range all {
+		if isUp(&all[e]) && in.eps[e].has(policy.AllFamilies) {
+			complete = append(complete, e)
+			ipv4[e].complete, ipv4[e].since = isReturn, all[e].since
+		}
+	}
+	s.checkReadmissions(in, b, c, ipv4)
+	takesOver := func(e int) bool {
+		v := &ipv4[e]
+		waits := !v.inSet && v.preferred && !v.ready
+		return !waits && !s.needsRamp(in, e, c, ipv4)
+	}
+	return !slices.ContainsFunc(complete, takesOver)
+}
+
+// needsRamp reports whether an endpoint is in its ramp, or would begin it with the next move.
+func (s *State) needsRamp(in *serviceInfo, e int, c chain, views []endpointView) bool {
+	switch {
+	case in.Return.Policy != policy.ReturnRamp || in.Return.Over <= 0:
+		return false
+	case views[e].inSet:
+		return s.rampPercent(in, c.history(in.eps[e].ID)) < 100
+	}
+	return in.Steer != policy.Failover || in.eps[e].place < in.currentPlace(views)
+}
+
+// has reports whether an endpoint has addresses of a family; for AllFamilies, of both.
+func (ep *endpointInfo) has(f policy.Family) bool {
+	v4, v6 := splitFamilies(ep.Addresses)
+	return (f == policy.IPv6 || len(v4) > 0) && (f == policy.IPv4 || len(v6) > 0)
+}
+
+// bestFamily returns the first of familyOrder in which eligible endpoints are up, or may be. A family
+// in which a place has min_healthy of them comes first.
+func (in *serviceInfo) bestFamily(c chain, views map[policy.Family][]endpointView) policy.Family {
+	differs := func(v *endpointView) bool { return v.eligible && v.ipv4 != v.ipv6 }
+	if !anyView(views[policy.AllFamilies], differs) { // each family gives the same choice
+		return policy.AllFamilies
+	}
 	working := c.move != nil && !c.move.NoneUp
-	for i, f := range familyOrder {
-		// Unknown health never removes an endpoint, so it is no reason to give up a family either.
-		stays := working && i >= slices.Index(familyOrder, c.family()) && anyView(views[f], isInService)
-		if stays || anyView(views[f], isUp) {
-			return f
+	for _, least := range []int{max(in.MinHealthy, 1), 1} {
+		for i, f := range familyOrder {
+			// Unknown health never removes an endpoint, so it is no reason to give up a family either.
+			mayStay := working && i >= slices.Index(familyOrder, c.family())
+			works := func(v *endpointView) bool { return isUp(v) || mayStay && isInService(v) }
+			_, enough := in.pickPlaces(views[f], works, least)
+			// An endpoint without addresses of the family does not show that it works.
+			proven := false
+			for e := range in.eps {
+				proven = proven || works(&views[f][e]) && in.eps[e].has(f)
+			}
+			if enough && proven {
+				return f
+			}
 		}
 	}
 	for _, f := range familyOrder {
