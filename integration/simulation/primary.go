@@ -27,9 +27,8 @@ type primary struct {
 	hadOrder bool          // see zone.proposed
 
 	// See zone.followOrders.
-	orders        uint64
-	ordersChanged time.Duration
-	hadQuorum     bool
+	arrivals  map[policy.Stamp]time.Duration // of orders
+	hadQuorum bool
 }
 
 func newPrimary(n *node) *primary {

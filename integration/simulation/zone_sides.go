@@ -49,18 +49,24 @@ func (z *zone) ordered(n *node, entries []policy.Entry, changedAnswers bool) {
 }
 
 // followOrders notes the orders that a node got shortly before it lost quorum. The majority may
-// lack them, so they may reach the secondaries, but need not.
+// lack them, so they may reach the secondaries, but need not. Older orders excuse nothing.
 func (z *zone) followOrders(n *node, c serial.Cluster) {
-	p := n.primary
-	if c.Orders != p.orders {
-		p.orders, p.ordersChanged = c.Orders, z.w.now
-	}
 	const step = time.Second // the node notices the end of that time at its next step
-	if p.hadQuorum && !c.Quorum && z.w.now-p.ordersChanged <= 2*c.VoteTTL+step {
-		for s := range n.Replica.Entries() {
-			if _, known := z.alone[s.Entry.Stamp]; !known && slices.Contains(orderKinds, s.Entry.Kind) {
-				z.alone[s.Entry.Stamp] = false
+	p := n.primary
+	starting, lost := p.arrivals == nil, p.hadQuorum && !c.Quorum
+	if starting {
+		p.arrivals = map[policy.Stamp]time.Duration{}
+	}
+	for s := range n.Replica.Entries(orderKinds...) {
+		stamp := s.Entry.Stamp
+		if _, seen := p.arrivals[stamp]; !seen {
+			p.arrivals[stamp] = z.w.now
+			if starting { // it is from the disk
+				p.arrivals[stamp] = -time.Hour
 			}
+		}
+		if _, known := z.alone[stamp]; !known && lost && z.w.now-p.arrivals[stamp] <= 2*c.VoteTTL+step {
+			z.alone[stamp] = false
 		}
 	}
 	p.hadQuorum = c.Quorum
