@@ -25,8 +25,7 @@ func (p *Prober) newChecker(t Target) (checker, error) {
 	}
 	switch c := t.Check; {
 	case c.HTTP != nil:
-		t.Names.plain = p.cfg.Plain
-		return newHTTPChecker(t, &p.files)
+		return newHTTPChecker(t, &p.files, p.cfg.Plain)
 	case c.TCP != nil:
 		return newTCPChecker(t, &p.files)
 	case c.ICMP != nil:

@@ -47,7 +47,7 @@ type httpChecker struct {
 	tls    *tlsClient
 	body   *regexp.Regexp
 	served netip.Addr // the target's address
-	names  Names
+	names  locator
 
 	mu   sync.Mutex
 	kept *httpConn // not in use
@@ -72,13 +72,13 @@ type httpConn struct {
 	until  time.Time
 }
 
-func newHTTPChecker(t Target, files *tlsFiles) (*httpChecker, error) {
+func newHTTPChecker(t Target, files *tlsFiles, plain func(string) policy.PlainName) (*httpChecker, error) {
 	h := *t.Check.HTTP
 	u, err := h.target(t.Address)
 	if err != nil {
 		return nil, err
 	}
-	c := &httpChecker{h: h, served: t.Address, names: t.Names}
+	c := &httpChecker{h: h, served: t.Address, names: locator{t.Names, plain}}
 	if h.Body != "" {
 		if c.body, err = regexp.Compile(h.Body); err != nil {
 			return nil, err
@@ -229,7 +229,7 @@ func (c *httpChecker) attempt(ctx context.Context, n int) result {
 		}
 		h, err = c.follow(ctx, h, a)
 		if errors.Is(err, errOtherService) {
-			return success(fmt.Sprintf("%d from %s with a redirect to another service", a.status, name))
+			return c.judgeLastRedirect(a, name)
 		}
 		if err != nil {
 			return judgeHTTP(err, name)

@@ -395,7 +395,7 @@ func TestWrongCertificateBehindSessions(t *testing.T) {
 	}, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.TLS.DidResume) })
 	target := httpTarget(port, HTTP{URL: "https://{address}/", Host: "www.shop.example", TLS: TLS{CAFile: caFile}, Body: "true"})
 	target.Address = netip.MustParseAddr("127.0.0.1")
-	c, err := newHTTPChecker(target, &tlsFiles{})
+	c, err := newHTTPChecker(target, &tlsFiles{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -434,7 +434,7 @@ func TestHTTPRedirectsBetweenHosts(t *testing.T) {
 	}{
 		{"own host, over TLS", fmt.Sprintf("https://www.shop.example:%d/", secure), `^www\.shop\.example:\d+ "Bearer x" "y"$`},
 		{"own host, in full-width letters", fmt.Sprintf("http://ｗｗｗ.shop.example:%d/", elsewhere), `^www\.shop\.example:\d+ "Bearer x" "y"$`},
-		{"another host", fmt.Sprintf("http://localhost:%d/", elsewhere), `^localhost:\d+ "" "y"$`},
+		{"another host", fmt.Sprintf("http://localhost:%d/", elsewhere), `^localhost:\d+ "" ""$`},
 		{"another address", fmt.Sprintf("http://127.0.0.2:%d/", elsewhere), `^$`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -32,7 +32,11 @@ type Names struct {
 	// Addresses has those of all endpoints of these services. A name of another provider can have
 	// them as a copy of an answer, and the route of a VIP leads to the active site too.
 	Addresses []netip.Addr
+}
 
+// locator finds the hosts of redirects.
+type locator struct {
+	Names
 	plain func(name string) policy.PlainName // see Config.Plain
 }
 
@@ -60,7 +64,8 @@ func (n Names) inZone(name string) bool {
 // Only an answer of Pharos could locate it, and a failover of this service would not repair it.
 var errOtherService = errors.New("redirect to another service")
 
-// follow returns the request for a redirect. Only the target's address receives the credentials.
+// follow returns the request for a redirect. Only the target's address receives the configured headers,
+// except those of isPublic: any other may be a credential.
 func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error) {
 	u, err := h.url.Parse(a.location)
 	if err == nil {
@@ -88,7 +93,7 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 	headers, host := c.h.Headers, hostHeader(u)
 	if !stays {
 		headers = maps.Clone(headers)
-		maps.DeleteFunc(headers, func(name, _ string) bool { return isCredential(name) })
+		maps.DeleteFunc(headers, func(name, _ string) bool { return !isPublic(name) })
 	}
 	if strings.EqualFold(u.Host, c.first.url.Host) {
 		host = c.first.host
@@ -101,15 +106,23 @@ func (c *httpChecker) follow(ctx context.Context, h *hop, a answer) (*hop, error
 	return next, err
 }
 
+// judgeLastRedirect returns the result of a check that ends at a redirect to another service. A load
+// balancer without servers may redirect to a status page, so the redirect must be expected.
+func (c *httpChecker) judgeLastRedirect(a answer, name string) result {
+	r := c.judge(a, name)
+	r.what += " with a redirect to another service"
+	return r
+}
+
 func sameName(a, b string) bool { return dns.CanonicalName(a) == dns.CanonicalName(b) }
 
-func isCredential(header string) bool {
-	return slices.Contains([]string{"authorization", "cookie", "proxy-authorization"}, strings.ToLower(header))
+func isPublic(header string) bool {
+	return slices.Contains([]string{"accept", "accept-language", "user-agent"}, strings.ToLower(header))
 }
 
 // locate returns the address for the host of a redirect: the zero address if the request stays at
 // the target, or errOtherService.
-func (n Names) locate(ctx context.Context, host string) (netip.Addr, error) {
+func (n locator) locate(ctx context.Context, host string) (netip.Addr, error) {
 	found, err := n.addressesOf(ctx, host)
 	if len(found) == 0 || n.hasAny(found) {
 		return netip.Addr{}, err
@@ -118,7 +131,7 @@ func (n Names) locate(ctx context.Context, host string) (netip.Addr, error) {
 }
 
 // addressesOf returns the addresses of a host, or none if Pharos would have to answer for it.
-func (n Names) addressesOf(ctx context.Context, host string) ([]netip.Addr, error) {
+func (n locator) addressesOf(ctx context.Context, host string) ([]netip.Addr, error) {
 	if name := dns.CanonicalName(host); n.inZone(name) {
 		outside, err := n.followInZones(name)
 		if outside == "" {
@@ -138,7 +151,12 @@ func (n Names) addressesOf(ctx context.Context, host string) ([]netip.Addr, erro
 	}
 	var found []netip.Addr
 	for _, name := range conf.NameList(host) {
-		found, err = n.resolve(ctx, conf, dns.CanonicalName(name))
+		name = dns.CanonicalName(name)
+		if n.isMissing(name) { // a search domain can be a zone of Pharos
+			err = &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+			continue
+		}
+		found, err = n.resolve(ctx, conf, name)
 		lookup, failed := errors.AsType[*net.DNSError](err)
 		if !failed || !lookup.IsNotFound {
 			break
@@ -150,7 +168,7 @@ func (n Names) addressesOf(ctx context.Context, host string) ([]netip.Addr, erro
 // followInZones follows the aliases of a canonical name in the zone files, and returns the first
 // name outside them. It returns "" if they end inside: with errOtherService, or with nil if the
 // request stays at the target.
-func (n Names) followInZones(name string) (outside string, err error) {
+func (n locator) followInZones(name string) (outside string, err error) {
 	for range maxAliases + 1 {
 		if !n.inZone(name) {
 			return name, nil
@@ -178,6 +196,15 @@ func (n Names) followInZones(name string) (outside string, err error) {
 	return "", nil
 }
 
+// isMissing reports whether a canonical name is in a zone whose file and services have no address for it.
+func (n locator) isMissing(name string) bool {
+	if n.plain == nil || !n.inZone(name) || MatchName(n.Steered, name) != "" {
+		return false
+	}
+	file := n.plain(name)
+	return !file.Unserved && len(file.Addresses) == 0 && file.Alias+file.Wildcard+file.Cut == ""
+}
+
 // hasAny reports whether any of the addresses is that of an endpoint of the target's services.
 func (n Names) hasAny(addresses []netip.Addr) bool {
 	return slices.ContainsFunc(addresses, func(a netip.Addr) bool { return slices.Contains(n.Addresses, a.Unmap()) })
@@ -192,7 +219,7 @@ func lookUpLocally(ctx context.Context, host string) []netip.Addr {
 
 // resolve is addressesOf for a canonical name in DNS. It follows the aliases one by one, because a
 // query for addresses would make the resolver follow them into a zone of Pharos.
-func (n Names) resolve(ctx context.Context, conf *dns.ClientConfig, name string) ([]netip.Addr, error) {
+func (n locator) resolve(ctx context.Context, conf *dns.ClientConfig, name string) ([]netip.Addr, error) {
 	for range maxAliases + 1 {
 		outside, err := n.followInZones(name)
 		if outside == "" {

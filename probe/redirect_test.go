@@ -39,7 +39,7 @@ func TestRedirectsToNamesOfPharos(t *testing.T) {
 		{"other name of the zone", "http://old.shop.example", plain, expectation{policy.Refused, `503 from 127\.0\.0\.1:\d+ for "old.shop.example" .*`}},
 		{"name without a certificate", "https://old.shop.example", secure, expectation{policy.Refused, `TLS fails with .*, not old.shop.example`}},
 		{"VIP", "http://127.0.0.2", plain, expectation{policy.Refused, `503 from 127\.0\.0\.1:.*`}},
-		{"other service", "http://login.apps.shop.example", plain, expectation{policy.Success, `302 from .* with a redirect to another service .*`}},
+		{"other service", "http://login.apps.shop.example", plain, expectation{policy.Refused, `302 from .* with a redirect to another service .*`}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			first, _ := counted(t, nil, func(w http.ResponseWriter, r *http.Request) {
@@ -52,5 +52,21 @@ func TestRedirectsToNamesOfPharos(t *testing.T) {
 			target.Names = names
 			tc.expect.check(t, once(t, target))
 		})
+	}
+}
+
+// With a zone of Pharos as its search domain, a node tries foreign names in that zone too.
+func TestMissingNamesOfAZone(t *testing.T) {
+	files := map[string]policy.PlainName{"old.shop.example.": {Alias: "www.shop.example."}, "any.lost.example.": {Unserved: true}}
+	names := locator{
+		Names: Names{Zones: []string{"shop.example.", "lost.example."}, Steered: []string{"www.shop.example."}},
+		plain: func(name string) policy.PlainName { return files[name] },
+	}
+	for name, want := range map[string]bool{
+		"sso.partner.test.shop.example.": true, "www.shop.example.": false, "old.shop.example.": false, "any.lost.example.": false, "sso.partner.test.": false,
+	} {
+		if got := names.isMissing(name); got != want {
+			t.Errorf("%s is missing: got %v, want %v", name, got, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -37,6 +38,7 @@ func TestRedirectsStayAtTheCheckedSite(t *testing.T) {
 	redirects["sso"] = "http://sso.partner.example:8080/"
 	redirects["plain"] = "http://portal.shop.example:8080/" // another server in the zone
 	redirects["hosted"] = "http://id.shop.example:8080/"    // an alias in the zone, of a name of the provider
+	expected := map[string]string{"login": "302", "plain": "302"}
 	all := slices.Sorted(maps.Keys(redirects))
 
 	frontend := "frontend lb\n bind ADDRESS:80\n bind ADDRESS:443 ssl crt DIR/shop.pem\n"
@@ -49,8 +51,8 @@ func TestRedirectsStayAtTheCheckedSite(t *testing.T) {
 		frontend += fmt.Sprintf(" http-request redirect location %s if { path /%s }\n", redirects[name], name)
 		services += fmt.Sprintf(`  %[1]s:
     names: [%[1]s.shop.example.%[2]s]
-    check: {http: {url: "http://{address}/%[1]s", follow_redirects: 1, tls: {ca_file: ca.crt}}}
-`, name, map[string]string{"wildcard": `, "*.apps.shop.example."`}[name])
+    check: {http: {url: "http://{address}/%[1]s", follow_redirects: 1, expect: %[3]s, tls: {ca_file: ca.crt}}}
+`, name, map[string]string{"wildcard": `, "*.apps.shop.example."`}[name], cmp.Or(expected[name], "200"))
 	}
 	const works, fails = " http-request return status 200\n", " http-request return status 503\n"
 	a, b := w.startBalancer(cityA, frontend+works), w.startBalancer(cityB, frontend+works)
