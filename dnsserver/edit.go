@@ -61,7 +61,8 @@ func (z *zoneAnswers) affectedBy(edited [][]byte) [][]byte {
 			owners = append(owners, slices.Concat(z.table.at(d.place).name(), z.apex))
 		}
 	}
-	return owners
+	slices.SortFunc(owners, bytes.Compare)
+	return slices.CompactFunc(owners, bytes.Equal)
 }
 
 // replaceEntries compiles names again, with signatures if c.dnssec is set.
@@ -74,6 +75,13 @@ func (c *compiler) replaceEntries(owners [][]byte, yield func()) {
 		}
 		yield()
 	}
+}
+
+// in returns a copy of a steered name for another edition of its zone. Both share their records.
+func (s *steered) in(zone *zoneAnswers) *steered {
+	c := *s
+	c.zone = zone
+	return &c
 }
 
 // sameBase reports whether two zones differ at most in the records of entries.

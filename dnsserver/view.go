@@ -459,6 +459,8 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer, re
 		switch pending := v.unsigned[i]; {
 		case sameZone && s.from == a:
 			all[i] = s
+		case s != nil && s.from == a && s.zone.base == at.zone.base: // edits change no steered record
+			all[i] = s.in(at.zone)
 		case v.special == x && pending != nil && pending.from == a:
 			all[i], unsigned[i] = s, pending
 		case sameZone && at.zone.signer != nil && s.hasDecision():

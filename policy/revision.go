@@ -11,7 +11,7 @@ import (
 // names. It is immutable.
 type Revision struct {
 	Number  uint64             // increases by one; each node counts on its own
-	Digest  [32]byte           // equal on all nodes with the same answers; lowered TTLs are not included
+	Digest  [32]byte           // equal on all nodes with the same answers; lowered TTLs and TXT values are not included
 	Made    time.Time          // time of the decision
 	Groups  []Group            // client groups; Groups[i] has the number i+1, and 0 stands for all other clients
 	Answers map[string]*Answer // by canonical name; unchanged answers are the same pointers as in the previous revision

@@ -9,7 +9,8 @@ import (
 )
 
 // Alarms returns the alarm of a zone that is not served as configured. overlayErr is the reason why
-// some of its names are not steered. hints are the records whose address hints bypass the steering.
+// some of its names are not steered, or accept no updates. hints are the records whose address hints
+// bypass the steering.
 func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) []policy.AlarmStatus {
 	if z.Err == nil && overlayErr == nil && len(hints) == 0 {
 		return nil
@@ -26,7 +27,7 @@ func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) [
 	case z.Zone == nil:
 		a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, name+" answers SERVFAIL", z.Err.Error()
 	case overlayErr != nil:
-		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+name+" are not steered", overlayErr.Error()
+		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+name+" are not steered, or accept no updates", overlayErr.Error()
 	case len(hints) > 0:
 		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, hints[0].Title, hints[0].Detail
 		if len(hints) > 1 {

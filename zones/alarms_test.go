@@ -26,7 +26,7 @@ func TestAlarms(t *testing.T) {
 		{loaded: Loaded{Err: invalid}, want: "zone-not-served shop.example. answers SERVFAIL: shop.zone:3: invalid"},
 		{loaded: Loaded{Zone: zone, Err: invalid}, want: "zone-outdated shop.example. is served from its last good version (serial 7): shop.zone:3: invalid"},
 		{loaded: Loaded{Zone: zone, Err: ErrRolledBack}, want: "zone-outdated shop.example. is served from an earlier version (serial 7): " + ErrRolledBack.Error()},
-		{loaded: Loaded{Zone: zone, Err: invalid}, overlay: errors.New("www has a CNAME"), want: "zone-not-steered names in shop.example. are not steered: www has a CNAME"},
+		{loaded: Loaded{Zone: zone, Err: invalid}, overlay: errors.New("www has a CNAME"), want: "zone-not-steered names in shop.example. are not steered, or accept no updates: www has a CNAME"},
 		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint}, want: "zone-not-steered www has hints: remove them"},
 		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint, hint}, want: "zone-not-steered www has hints: remove them (and 1 more)"},
 	} {

@@ -195,7 +195,7 @@ func TestCertificatesFromTwoSites(t *testing.T) {
 		<-done.Done()
 	}
 	for _, node := range c.Nodes[1:] {
-		for _, line := range regexp.MustCompile(`.*not served everywhere.*`).FindAllString(node.Log.Text(), -1) {
+		for _, line := range regexp.MustCompile(`.*not confirmed everywhere.*`).FindAllString(node.Log.Text(), -1) {
 			t.Log(line)
 		}
 	}
@@ -275,15 +275,24 @@ func TestUpdatesWithNsupdate(t *testing.T) {
 	}
 	c.Start()
 	everywhere("a test", "placeholder", "second")
+
+	// The other nodes would reject the values of a lost site.
+	_, err := c.Nodes[0].Run("site", "lost", "remote", "--reason", "test", "--break-glass", "reachable-site")
+	n.must(err)
+	testkit.Eventually(t, prints(c.Nodes[2], "site lost", "status", "--verbose"))
+	if err := nsupdate("acme-remote.key", NodeC, ""); err == nil || !strings.Contains(c.Nodes[2].Log.Text(), "site remote is declared lost") {
+		t.Errorf("the update at a lost site ends with %v", err)
+	}
 }
 
-// One key floods a node. Orders and the other key still work, and the audit has nothing of it.
+// One key floods all nodes. Orders still reach the nodes and the secondary, the other key still works,
+// and the audit has nothing of the flood.
 func TestFloodOfUpdates(t *testing.T) {
 	tier.System(t)
 	n := NewNetwork(t)
 	c := startWithUpdates(n, n.NewKey("ED25519"))
 	secrets := map[string]string{"remote.": secretOf(n, "remote"), "city-a.": secretOf(n, "city-a")}
-	replace := func(key, value string) (rcode int) {
+	replace := func(node, key, value string) (rcode int) {
 		m := new(dns.Msg).SetUpdate(Zone)
 		record := []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: challenge, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{value}}}
 		m.RemoveRRset(record)
@@ -291,7 +300,7 @@ func TestFloodOfUpdates(t *testing.T) {
 		m.SetTsig(key, dns.HmacSHA256, 300, time.Now().Unix())
 		rcode = -1
 		_ = n.Router.Do(func() error {
-			answer, _, err := (&dns.Client{Net: "tcp", TsigSecret: secrets, Timeout: 20 * time.Second}).Exchange(m, NodeA+":53")
+			answer, _, err := (&dns.Client{Net: "tcp", TsigSecret: secrets, Timeout: 20 * time.Second}).Exchange(m, node+":53")
 			if err == nil {
 				rcode = answer.Rcode
 			}
@@ -304,31 +313,32 @@ func TestFloodOfUpdates(t *testing.T) {
 	var accepted atomic.Int32
 	defer flooding.Wait()
 	defer stop()
-	for range 32 {
+	for i := range 48 {
 		flooding.Go(func() {
 			for flood.Err() == nil {
-				if replace("remote.", fmt.Sprint(rand.Uint64())) == dns.RcodeSuccess {
+				if replace(NodeAddresses()[i%3], "remote.", fmt.Sprint(rand.Uint64())) == dns.RcodeSuccess {
 					accepted.Add(1)
 				}
 			}
 		})
 	}
-	testkit.Until(t, "the flood has used all its slots", func() bool { return accepted.Load() > 60 })
+	testkit.Until(t, "the flood has used all its slots", func() bool { return accepted.Load() > 180 })
 	for i := range 5 {
 		address := fmt.Sprint("192.0.2.", 100+i)
 		_, err := c.Nodes[0].Run("override", "set", "vpn."+Zone, address, "--reason", "test")
 		n.must(err)
 		n.must(n.Answers(NodeC, "vpn."+Zone, address)())
-		if rcode := replace("city-a.", "kept"); rcode != dns.RcodeSuccess {
+		testkit.Eventually(t, n.Answers(knot, "vpn."+Zone, address))
+		if rcode := replace(NodeA, "city-a.", "kept"); rcode != dns.RcodeSuccess {
 			t.Errorf("the other key gets the rcode %d", rcode)
 		}
 	}
 	stop()
 	flooding.Wait()
-	if rcode := replace("remote.", "last"); rcode != dns.RcodeSuccess {
+	if rcode := replace(NodeA, "remote.", "last"); rcode != dns.RcodeSuccess {
 		t.Errorf("the key gets the rcode %d after its flood", rcode)
 	}
-	n.must(hasTexts(n, knot, "kept", "last", "placeholder")())
+	testkit.Eventually(t, hasTexts(n, knot, "kept", "last", "placeholder"))
 	audit, err := c.Nodes[0].Run("audit", "list")
 	n.must(err)
 	if strings.Count(audit, "override set") != 5 || strings.Contains(audit, challenge) {

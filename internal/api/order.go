@@ -100,7 +100,7 @@ func (r OrderRequest) Options() (OrderOptions, error) {
 type OverrideBody struct {
 	Site      policy.SiteID `json:"site,omitempty"`
 	Addresses []netip.Addr  `json:"addresses,omitempty" maxItems:"512" doc:"at most 256 of a family"`
-	TTL       Duration      `json:"ttl,omitzero" doc:"0: the service's own"`
+	TTL       Duration      `json:"ttl,omitzero" doc:"0: the service's own, or 10s for a name without a service"`
 	KeepOther bool          `json:"keep_other,omitempty" doc:"a pin of one address family leaves the other family unchanged, instead of answering NODATA"`
 	Unlisted  bool          `json:"unlisted,omitempty" doc:"allow addresses that are not endpoints of the service"`
 }

@@ -17,6 +17,9 @@ func (s nodeState) followAliases(name string) string {
 		if name == "" || s.revision.Answers[name] != nil {
 			return name
 		}
+		if s.revision.Records[name].Addresses != nil { // its override hides any further alias
+			break
+		}
 	}
 	return ""
 }

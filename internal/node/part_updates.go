@@ -39,6 +39,9 @@ func (n *Node) updatesPart(b *builder) (part, error) {
 func (n *Node) storeUpdate(ctx context.Context, u policy.Update) ([]policy.Stamp, error) {
 	var entries []policy.Entry
 	rejected, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) (err error) {
+		if site := l.deployed.settings.Node.Site; l.State.IsLost(site) { // the other nodes would reject the entries
+			return fmt.Errorf("site %s is declared lost: send the update to a node of another site", site)
+		}
 		for _, c := range u.Changes {
 			if !l.deployed.servesTexts(c.Name) {
 				return fmt.Errorf("this node does not serve TXT records at %s: see pharos zone list", c.Name)

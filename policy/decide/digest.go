@@ -4,8 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
-	"maps"
-	"slices"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -39,22 +37,20 @@ func digestGroups(groups []policy.Group) []byte {
 	return h.Sum(nil)
 }
 
-// digestRecords returns the digest of the records of entries, or nil if there are none.
+// digestRecords returns the digest of the overrides of plain names, or nil if there are none. TXT
+// values are left out: a run waits for equal digests, and must not wait for a certificate.
 func digestRecords(records map[string]policy.Records) []byte {
-	if len(records) == 0 {
+	names := overriddenNames(records)
+	if len(names) == 0 {
 		return nil
 	}
 	h := digester{sha256.New()}
-	for _, name := range slices.Sorted(maps.Keys(records)) {
+	for _, name := range names {
 		r := records[name]
 		h.text(name)
 		h.members([]policy.Member{{Addrs: r.Addresses}})
 		h.flag(r.KeepOther)
 		h.number(uint64(r.TTL))
-		h.number(uint64(len(r.Texts)))
-		for _, text := range r.Texts {
-			h.text(text)
-		}
 	}
 	return h.Sum(nil)
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -60,7 +61,9 @@ func (s *State) withoutAddresses(name string) error {
 	case p.Zone == "":
 		return s.unknownSteeredName(name)
 	case p.Unserved:
-		return fmt.Errorf("this node does not serve the zone %s of %s: see pharos zone list, or use another node", p.Zone, name)
+		return fmt.Errorf("this node does not serve the zone %s of %s: repair the zone, or use another node", p.Zone, name)
+	case p.Alias != "" && s.plainName(p.Alias).Zone == "":
+		return fmt.Errorf("%s is a CNAME of %s, which is in no configured zone: change the zone file", name, p.Alias)
 	case p.Alias != "":
 		return fmt.Errorf("%s is a CNAME of %s, and has no addresses of its own: use that name", name, p.Alias)
 	case p.Wildcard != "":
@@ -93,6 +96,24 @@ func (v *override) plainRecords() policy.Records {
 	return policy.Records{Addresses: v.Addresses, KeepOther: v.KeepOther, TTL: seconds(cmp.Or(v.TTL, policy.PlainTTL))}
 }
 
+// overriddenNames returns the names whose records have addresses, sorted.
+func overriddenNames(records map[string]policy.Records) []string {
+	names := slices.Sorted(maps.Keys(records))
+	return slices.DeleteFunc(names, func(name string) bool { return records[name].Addresses == nil })
+}
+
+// comparePlain returns the answers before (s) and after a change, for the overridden plain names that
+// change or are in any of the scopes.
+func (s *State) comparePlain(after *State, scopes []policy.Scope) (list []policy.PreviewName) {
+	for _, name := range appendNew(overriddenNames(s.orders.records), overriddenNames(after.orders.records)...) {
+		was, is := s.plainAnswerText(name), after.plainAnswerText(name)
+		if was != is || slices.Contains(scopes, policy.NameScope(name)) {
+			list = append(list, policy.PreviewName{Name: name, Before: was, After: is, Changed: was != is})
+		}
+	}
+	return list
+}
+
 // plainAnswer returns the addresses of a plain name, and their longest TTL in seconds.
 func (s *State) plainAnswer(name string) (v4, v6 []netip.Addr, ttl uint32) {
 	file := s.plainName(name)
@@ -115,7 +136,7 @@ func (s *State) plainAnswer(name string) (v4, v6 []netip.Addr, ttl uint32) {
 func (s *State) plainAnswerText(name string) string {
 	v4, v6, ttl := s.plainAnswer(name)
 	if len(v4)+len(v6) == 0 {
-		return "no address"
+		return withoutAddressText(s.plainName(name))
 	}
 	source := "zone file"
 	if s.plainOverride(name) != nil {
@@ -124,25 +145,37 @@ func (s *State) plainAnswerText(name string) string {
 	return fmt.Sprintf("%s (%s, TTL %s)", addressList(slices.Concat(v4, v6)), source, ttlText(ttl))
 }
 
+// withoutAddressText describes the answer of a name whose addresses the zone file has lost.
+func withoutAddressText(file policy.PlainName) string {
+	switch {
+	case file.Alias != "":
+		return "CNAME " + file.Alias + " (zone file)"
+	case file.Wildcard != "":
+		return "as " + file.Wildcard + " (zone file)"
+	}
+	return "no address"
+}
+
 func addressList(list []netip.Addr) string {
 	return strings.Join(words.Each(list, netip.Addr.String), " ")
 }
 
 func ttlText(ttl uint32) string { return words.Exact(time.Duration(ttl) * time.Second) }
 
-// describePlain adds the effect of an order for a plain name to a dry run. The receiver is the state
+// describePlain adds the role and the warnings of an order for a plain name to a dry run. The receiver is the state
 // before the order.
 func (s *State) describePlain(after *State, name string, p *policy.Preview) {
 	// No health check and no safety rule covers these addresses.
 	p.Role = max(p.Role, policy.Approve)
-	was, is := s.plainAnswerText(name), after.plainAnswerText(name)
-	p.Names = append(p.Names, policy.PreviewName{Name: name, Before: was, After: is, Changed: was != is})
-
 	warn := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
 	had4, had6, ttl := s.plainAnswer(name)
 	has4, has6, _ := after.plainAnswer(name)
-	if was != is && ttl > seconds(policy.PlainTTL) {
+	if s.plainAnswerText(name) != after.plainAnswerText(name) && ttl > seconds(policy.PlainTTL) {
 		warn("resolvers can keep the former answer of %s for its TTL of %s", name, ttlText(ttl))
+	}
+	if len(has4)+len(has6) == 0 {
+		warn("the zone file has no A or AAAA records for %s", name)
+		return
 	}
 	if len(had4) > 0 && len(has4) == 0 {
 		warn("%s will have no A records (NODATA)", name)

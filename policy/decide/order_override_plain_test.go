@@ -80,6 +80,9 @@ func TestOverrideOfAPlainName(t *testing.T) {
 	if p, err := s.PreviewOrder(overrideOrder("name/"+vpn, nil), now); err != nil || p.Role != policy.Approve || p.Names[0].After != "no address" {
 		t.Errorf("its end: %+v, error %v", p, err)
 	}
+	if names := s.PreviewDiscard(p.Entries, now).Names; len(names) != 1 || names[0].Name != vpn || !names[0].Changed {
+		t.Errorf("the revocation of its author's key: %+v", names)
+	}
 	file[vpn] = policy.PlainName{Cut: vpn}
 	if status := s.Status(now).Overrides[0]; !strings.Contains(status.Problem, "refers to other data") || len(status.Names) > 0 {
 		t.Errorf("after a delegation: %+v", status)

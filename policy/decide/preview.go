@@ -27,7 +27,7 @@ func (s *State) compareAnswers(after *State, order []policy.Entry) []policy.Prev
 			}
 		}
 	}
-	return list
+	return append(list, s.comparePlain(after, scopes)...)
 }
 
 // nameIn reports whether a scope has a name of the service, or any of its endpoints.

@@ -12,8 +12,9 @@ import (
 )
 
 // Each TXT value of an update is an entry in a slot. A node has policy.MaxTexts slots for each key
-// and name. Only that node fills them, and any node empties them. So values that are added at the
-// same time never replace each other, and no flood of updates makes the entries grow: see ADR 71.
+// and name. Only that node puts a new value there. Any node may renew or delete it.
+// So values that are added at the same time never replace each other, and no flood of updates makes
+// the entries grow: see ADR 71.
 
 // text is a TXT value that has not expired.
 type text struct {

@@ -45,7 +45,7 @@ func TestUpdatesFollowTheirModel(t *testing.T) {
 			t.Fatal(err)
 		}
 		Step(x, Ordered(order.Entries), now)
-		answers := x.rev.Answers
+		answers, digest := x.rev.Answers, x.rev.Digest
 		model := map[string]map[string]time.Time{"a": {}, "b": {}} // the expiry of each value
 		for range 40 {
 			now = now.Add(rapid.SampledFrom([]time.Duration{time.Millisecond, time.Second, 13 * time.Hour}).Draw(t, "pause"))
@@ -89,6 +89,9 @@ func TestUpdatesFollowTheirModel(t *testing.T) {
 		}
 		if slots := len(x.entriesOfKind(policy.KindText)); slots > 2*2*policy.MaxTexts || !maps.Equal(answers, x.rev.Answers) {
 			t.Fatalf("%d entries, and the answers %v", slots, x.rev.Answers)
+		}
+		if x.rev.Digest != digest {
+			t.Fatal("the values have changed the digest that runs compare")
 		}
 	})
 }

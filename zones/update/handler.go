@@ -186,7 +186,7 @@ func (r *Request) carryOut() {
 	changes := words.Each(r.update.Changes, func(c policy.TextChange) string { return fmt.Sprintf("%s %s %q", c.Action, c.Name, c.Value) })
 	log := h.log.With("key", r.update.Key, "client", r.from, "changes", changes)
 	if len(nodes)+len(secondaries) > 0 {
-		log.Warn("DNS update stored, but not served everywhere yet", "nodes", nodes, "secondaries", secondaries)
+		log.Warn("DNS update stored, but not confirmed everywhere", "nodes", nodes, "secondaries", secondaries)
 		return
 	}
 	log.Info("DNS update applied")

@@ -2,6 +2,7 @@ package update
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -16,33 +17,33 @@ const (
 )
 
 // awaitSecondaries returns once all reachable servers answer with the values, which are by name, or
-// ctx ends. It returns the reachable servers that lack a value.
+// ctx ends. It describes each server that has not done so.
 //
 // It asks for the values, and not for the serial: the version with them may be written by another
 // node, and later.
-func awaitSecondaries(ctx context.Context, servers []netip.AddrPort, values map[string][]string) (behind []string) {
-	lacks := make([]bool, len(servers))
+func awaitSecondaries(ctx context.Context, servers []netip.AddrPort, values map[string][]string) (unconfirmed []string) {
+	errs := make([]error, len(servers))
 	var asking sync.WaitGroup
 	for i, server := range servers {
-		asking.Go(func() { lacks[i] = !awaitSecondary(ctx, server, values) })
+		asking.Go(func() { errs[i] = awaitSecondary(ctx, server, values) })
 	}
 	asking.Wait()
 	for i, server := range servers {
-		if lacks[i] {
-			behind = append(behind, server.String())
+		if errs[i] != nil {
+			unconfirmed = append(unconfirmed, fmt.Sprintf("%s: %v", server, errs[i]))
 		}
 	}
-	return behind
+	return unconfirmed
 }
 
-// awaitSecondary reports whether a server has all values, or is unreachable, before ctx ends.
-func awaitSecondary(ctx context.Context, server netip.AddrPort, values map[string][]string) bool {
+// awaitSecondary returns nil once a server has all values. It gives up at once if the server is
+// unreachable, so that an outage does not delay each update.
+func awaitSecondary(ctx context.Context, server netip.AddrPort, values map[string][]string) error {
 	for name, wanted := range values {
 		for {
 			served, err := askTexts(ctx, server, name)
 			if err != nil {
-				deadline, _ := ctx.Deadline()
-				return time.Now().Before(deadline) // the socket can notice the deadline before ctx does
+				return err
 			}
 			if !slices.ContainsFunc(wanted, func(v string) bool { return !slices.Contains(served, v) }) {
 				break
@@ -50,11 +51,11 @@ func awaitSecondary(ctx context.Context, server netip.AddrPort, values map[strin
 			select {
 			case <-time.After(askInterval):
 			case <-ctx.Done():
-				return false
+				return fmt.Errorf("it lacks a value of %s", name)
 			}
 		}
 	}
-	return true
+	return nil
 }
 
 // askTexts returns the TXT values of a name on a server. It uses TCP, so that a lost packet does not
