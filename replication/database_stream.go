@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -230,6 +231,7 @@ const slotInterval = 10 * time.Second
 // checkSlots limits the log that database servers retain until it is stored. All nodes with the credentials do that,
 // because the owner of a dataset loses its lease while the store is unreachable.
 func (r *Replicator) checkSlots(ctx context.Context) {
+	failures := supervise.Failures{}
 	for supervise.Sleep(ctx, slotInterval) {
 		r.mu.Lock()
 		datasets, before := r.cfg.Datasets, r.slots
@@ -246,8 +248,9 @@ func (r *Replicator) checkSlots(ctx context.Context) {
 				if err == nil {
 					slot, err = server.LimitLog(ctx, m.db.Logins, before[d.Name+"/"+t.Name])
 				}
-				if err != nil { // the owner reports that it can't copy the log
-					r.log.Debug("can't check a replication slot", "dataset", d.Name, "target", t.Name, "error", err)
+				failed := err != nil && !errors.Is(err, fs.ErrNotExist) // not each node needs the credentials
+				if failures.Due(d.Name+"/"+t.Name, failed, time.Now()) {
+					r.log.Warn("can't check a replication slot on all members, so slot_limit may not be enforced", "dataset", d.Name, "target", t.Name, "error", err)
 				}
 				if slot != nil {
 					now[d.Name+"/"+t.Name] = *slot

@@ -56,10 +56,12 @@ func (c Cluster) Force(ctx context.Context, name string, site policy.SiteID, per
 // completeClaims sets the registers to the members that runs have promoted without a majority, until ctx ends.
 func (g *Guard) completeClaims(ctx context.Context) {
 	var quorum QuorumWatch
+	failures := supervise.Failures{}
 	for supervise.Sleep(ctx, GuardInterval) {
 		for _, db := range g.Databases() {
-			if err := g.completeClaim(ctx, &db, &quorum); err != nil {
-				g.Log.Debug("the register does not name the promoted member yet", "database", db.Name, "error", err)
+			err := g.completeClaim(ctx, &db, &quorum)
+			if failures.Due(db.Name, err != nil, time.Now()) {
+				g.Log.Warn("the register does not name the promoted member yet", "database", db.Name, "error", err)
 			}
 		}
 	}
