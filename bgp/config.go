@@ -15,6 +15,10 @@ type Config struct {
 	// Address is this node's address in the cluster. It gives the BGP identifier.
 	Address netip.Addr
 
+	// Listen is the address of the host to which NAT translates Address; invalid: Address. Sessions
+	// prefer it as their source. It can't be changed.
+	Listen netip.Addr
+
 	Peers []Peer // with distinct addresses
 
 	// RestartLimit is the longest time for which a session that starts delays the restart of another;

@@ -49,7 +49,7 @@ type server struct {
 func startServer(cfg Config, sessions *sessions, log *slog.Logger) (*server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &server{
-		asn: cfg.ASN, address: cfg.Address, restartLimit: cmp.Or(cfg.RestartLimit, defaultRestartLimit),
+		asn: cfg.ASN, address: cmp.Or(cfg.Listen, cfg.Address), restartLimit: cmp.Or(cfg.RestartLimit, defaultRestartLimit),
 		gobgp:     gobgp.NewBgpServer(gobgp.LoggerOption(slog.New(&faultLog{sessions: sessions, out: admit.Log(log).Handler()}), nil)),
 		peers:     map[netip.Addr]*peer{},
 		sessions:  sessions,

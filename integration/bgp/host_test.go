@@ -43,6 +43,22 @@ func TestFirstSeconds(t *testing.T) {
 	n.lost("node frozen", []*cores.Router{bird})
 }
 
+// TestSourceBehindNAT has a listen address that the host would not choose as a source.
+func TestSourceBehindNAT(t *testing.T) {
+	tier.System(t)
+	n := newNetwork(t)
+	h, cfg := n.node("edge-a1"), config("edge-a1")
+	n.ip(h, "address add 10.1.0.77/24 dev", device("a"))
+	cfg.Address, cfg.Listen = netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("10.1.0.77")
+	s := startSpeaker(t, h, cfg)
+	eventually(t, func() error {
+		if p := peerOf(s.status(), "10.1.0.1"); p.Source != cfg.Listen {
+			return fmt.Errorf("found %+v, expected the source %s", p, cfg.Listen)
+		}
+		return nil
+	})
+}
+
 // daemonConfig is a routing daemon that has a BFD session with the core router of city-a.
 const daemonConfig = `
 router id 10.1.0.7;

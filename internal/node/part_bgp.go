@@ -97,7 +97,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 // speakerConfig reads the passwords of the peers. It leaves out peers whose password can't be read, and returns an error
 // for each.
 func speakerConfig(s *config.Settings) (c bgp.Config, missing error) {
-	c = bgp.Config{ASN: s.BGP.ASN, Address: s.Node.Address, AddressFile: filepath.Join(s.DataDir, "vips")}
+	c = bgp.Config{ASN: s.BGP.ASN, Address: s.Node.Address, Listen: s.Node.Listen, AddressFile: filepath.Join(s.DataDir, "vips")}
 	for _, p := range s.BGP.Peers {
 		if err := p.ReadPassword(); err != nil {
 			missing = errors.Join(missing, policy.Problems{s.FileProblem(p.PasswordKey, err)})
