@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -21,6 +22,8 @@ func (b BrokenPath) Cause() string {
 		return fmt.Sprintf("TCP from %s to %s fails, although UDP passes", b.From, b.To)
 	case DatagramsFail:
 		return fmt.Sprintf("UDP from %s to %s fails, although TCP passes", b.From, b.To)
+	case NothingPasses:
+		return fmt.Sprintf("TCP and UDP from %s to %s fail, although the opposite direction works", b.From, b.To)
 	case SegmentsDropped:
 		return fmt.Sprintf("large TCP packets between %s and %s are dropped, although small packets pass", b.From, b.To)
 	}
@@ -37,6 +40,8 @@ func (b BrokenPath) Remedy() string {
 		return allow("tcp")
 	case DatagramsFail:
 		return allow("udp")
+	case NothingPasses:
+		return allow("tcp and udp")
 	}
 	return fmt.Sprintf("lower the MTU of the routes between %s and %s to that of the tunnel, or let its ICMP errors pass", b.Source.Addr(), b.Target.Addr())
 }
@@ -46,25 +51,37 @@ func (g *Gossip) brokenPath(from, to policy.NodeID, fault PathFault) BrokenPath 
 	return BrokenPath{From: from, To: to, Source: addrs[from], Target: addrs[to], Fault: fault}
 }
 
-// Alarms returns an alarm for each running node with a broken path from or to this node. Both ends
-// raise it with the same cause, because the fault may also hold up their node reports.
+// Alarms returns an alarm for each site with a broken path from or to this node. The cause names
+// the two sites, because one firewall or tunnel breaks the paths of all their nodes. Both ends
+// raise it, because the fault may also hold up their node reports.
 func (g *Gossip) Alarms() (list []policy.AlarmStatus) {
-	states := g.pathStates()
-	for _, id := range g.settings.Load().order {
-		s := states[id]
+	settings, states := g.settings.Load(), g.pathStates()
+	named := map[policy.SiteID]bool{}
+	for _, id := range settings.order {
+		s, site := states[id], settings.members[id].Site
 		broken := g.brokenPath(g.self, id, s.confirmed())
 		if broken.Fault == NoPathFault {
 			broken = g.brokenPath(id, g.self, s.reverse)
 		}
-		if broken.Fault == NoPathFault || len(list) == maxBrokenPaths {
+		if broken.Fault == NoPathFault || named[site] || len(list) == maxBrokenPaths {
 			continue
 		}
-		first, second := min(g.self, id), max(g.self, id)
-		list = append(list, policy.AlarmStatus{
-			Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: fmt.Sprintf("gossip/%s/%s", first, second), Shared: true, Since: s.since,
-			Title: fmt.Sprintf("gossip between %s and %s is partly blocked", first, second), Detail: broken.Cause(), Reason: broken.Cause(),
-			Advice: "these nodes can miss orders and failovers, above all after a restart: " + broken.Remedy(),
-		})
+		named[site] = true
+		list = append(list, broken.alarm(settings.members[g.self].Site, site, s.since))
 	}
 	return list
+}
+
+// alarm returns the alarm of two sites, with this path as its example.
+func (b BrokenPath) alarm(one, other policy.SiteID, since time.Time) policy.AlarmStatus {
+	first, second := min(one, other), max(one, other)
+	where := fmt.Sprintf("between %s and %s", first, second)
+	if first == second {
+		where = fmt.Sprintf("within %s", first)
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: fmt.Sprintf("gossip/%s/%s", first, second), Shared: true, Since: since,
+		Title: "gossip " + where + " is partly blocked", Detail: b.Cause(), Reason: b.Cause(),
+		Advice: "these nodes can miss orders and failovers, above all after a restart: " + b.Remedy(),
+	}
 }

@@ -30,8 +30,8 @@ var (
 type filter struct {
 	isNode func(netip.Addr) bool
 	keys   func() [][]byte // for the handshake of streams
-	// faultTo returns the fault of the path to a node, for the answer to its echo.
-	faultTo func(netip.AddrPort) PathFault
+	// pathTo returns the state of the path to a node, for the answer to its echo.
+	pathTo func(netip.AddrPort) pathState
 	// dropped is called for each datagram or stream that is rejected.
 	dropped func(from netip.Addr, reason error)
 }
@@ -96,9 +96,9 @@ func (r *frameReader) nextFrame() error {
 // filter returns the filter for the nodes of the current configuration.
 func (g *Gossip) filter() filter {
 	return filter{
-		isNode:  func(host netip.Addr) bool { return g.settings.Load().hosts[host] },
-		keys:    func() [][]byte { return *g.streamKeys.Load() },
-		faultTo: g.faultTo,
+		isNode: func(host netip.Addr) bool { return g.settings.Load().hosts[host] },
+		keys:   func() [][]byte { return *g.streamKeys.Load() },
+		pathTo: g.pathTo,
 		dropped: func(from netip.Addr, reason error) {
 			g.stats.refused.Add(1)
 			if errors.Is(reason, ErrWrongKey) {

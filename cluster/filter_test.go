@@ -20,7 +20,7 @@ import (
 // anySender is the filter of a network without a configuration.
 var anySender = filter{
 	isNode: func(netip.Addr) bool { return true }, keys: func() [][]byte { return [][]byte{gossipKey(1)} }, dropped: func(netip.Addr, error) {},
-	faultTo: func(netip.AddrPort) PathFault { return NoPathFault },
+	pathTo: func(netip.AddrPort) pathState { return pathState{} },
 }
 
 // attacker has the address of a node, but no key. It records the messages of a peer with the key, and sends altered ones to

@@ -158,7 +158,7 @@ func (n *network) dispatch(s *stream, from netip.Addr) error {
 	}
 	if first[0] == echoFrame {
 		defer s.Close()
-		return answerEcho(s.buffered, s.Conn, func(port uint16) PathFault { return n.filter.faultTo(netip.AddrPortFrom(from, port)) })
+		return answerEcho(s.buffered, s.Conn, func(port uint16) pathState { return n.filter.pathTo(netip.AddrPortFrom(from, port)) })
 	}
 	select {
 	case n.incoming <- s:

@@ -24,13 +24,15 @@ import (
 // packet that gossip needs (ADR 73). On a stream, an echo follows the handshake:
 //
 //	client  echoFrame (1) · its own gossip port (2) · size (2) · random bytes (size)
-//	server  the same bytes (size) · the PathFault of its own path to the client (1)
+//	server  the same bytes (size) · the PathFault of its own path to the client (1) ·
+//	        the number of its tests in a row that the client has not answered at all (4)
 const (
 	echoFrame  = 0xEC
 	echoHeader = 5
+	echoResult = 5
 	maxEcho    = 9216 // fills a jumbo frame
 
-	pathTimeout = 5 * time.Second // for each step of a test
+	pathTimeout = tcpTimeout // for each step of a test: a path that is slower fails a join too
 	// echoTimeout is the time limit of the server. If it closed the stream first, the client could
 	// not tell that packets were dropped.
 	echoTimeout = 2 * pathTimeout
@@ -45,6 +47,10 @@ const (
 // address, any node answers to the sender's port. It ignores further bytes.
 const pingMessage = "\x00" + "\x81\xa5SeqNo\x01"
 
+// ErrNoEcho is the error of a stream that ends after the handshake. Either the other node has an
+// earlier release, or it lacks the first gossip key of this node and answers no datagram either.
+var ErrNoEcho = errors.New("the stream has ended after the handshake")
+
 // Path has the results of a test. An error is nil if its step has passed or was left out.
 type Path struct {
 	Stream        error     // of a connection and its handshake; ErrWrongKey leaves out all other steps
@@ -52,6 +58,10 @@ type Path struct {
 	Datagram      error     // of a small datagram and its answer
 	LargeDatagram error     // of the largest datagram of gossip; left out after an error of Datagram
 	Reverse       PathFault // of the opposite path, as the other node has found it
+
+	// unanswered counts the last tests of the other node that got no answer at all. This node may
+	// have been down or cut off during them.
+	unanswered uint32
 }
 
 // PathFault is the kind of packets that do not pass to a running node. Echoes carry it.
@@ -64,6 +74,7 @@ const (
 	SegmentsDropped
 	DatagramsFail
 	LargeDatagramsDropped
+	NothingPasses // only the target can tell that from its own outage, so no echo carries it
 )
 
 // Fault returns the first fault of the path. A node that does not answer at all, or has another
@@ -72,7 +83,7 @@ func (p Path) Fault() PathFault {
 	switch {
 	case errors.Is(p.Stream, ErrWrongKey), p.Stream != nil && p.Datagram != nil:
 		return NoPathFault
-	case p.Stream != nil:
+	case p.Stream != nil && !errors.Is(p.Stream, ErrNoEcho):
 		return StreamsFail
 	case p.Segment != nil:
 		return SegmentsDropped
@@ -82,6 +93,11 @@ func (p Path) Fault() PathFault {
 		return LargeDatagramsDropped
 	}
 	return NoPathFault
+}
+
+// silent reports whether nothing has shown that the other node runs.
+func (p Path) silent() bool {
+	return p.Stream != nil && p.Datagram != nil && !errors.Is(p.Stream, ErrNoEcho)
 }
 
 // CheckPath tests the path from the listen address of a node to another node, without joining the
@@ -121,7 +137,7 @@ func (t pathTest) run(ctx context.Context) Path {
 	return p
 }
 
-// testStream sets Stream, Segment and Reverse.
+// testStream sets Stream, Segment and the results of the opposite path.
 func (t pathTest) testStream(ctx context.Context, p *Path) {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: t.from.Addr().AsSlice()}, Deadline: time.Now().Add(t.timeout)}
 	conn, err := d.DialContext(ctx, "tcp", t.to.String())
@@ -135,42 +151,44 @@ func (t pathTest) testStream(ctx context.Context, p *Path) {
 	if p.Stream != nil {
 		return
 	}
-	p.Reverse, err = t.requestEcho(conn.(*net.TCPConn))
-	if errors.Is(err, os.ErrDeadlineExceeded) {
+	switch err := t.requestEcho(conn.(*net.TCPConn), p); {
+	case errors.Is(err, os.ErrDeadlineExceeded):
 		p.Segment = err
-	} else {
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		p.Stream = fmt.Errorf("%w: %w", ErrNoEcho, err)
+	default:
 		p.Stream = err
 	}
 }
 
-// requestEcho sends one full segment, and returns the fault at the end of the answer.
-func (t pathTest) requestEcho(conn *net.TCPConn) (PathFault, error) {
+// requestEcho sends one full segment, and sets the results of the opposite path.
+func (t pathTest) requestEcho(conn *net.TCPConn, p *Path) error {
 	size, err := segmentSize(conn)
 	if err != nil {
-		return NoPathFault, err
+		return err
 	}
 	if err := conn.SetDeadline(time.Now().Add(min(t.timeout, pathTimeout))); err != nil {
-		return NoPathFault, err
+		return err
 	}
 	size = min(size, maxEcho)
 	request := binary.BigEndian.AppendUint16([]byte{echoFrame}, t.from.Port())
 	request = binary.BigEndian.AppendUint16(request, uint16(size))
 	if _, err := conn.Write(append(request, randomBytes(size)...)); err != nil {
-		return NoPathFault, err
+		return err
 	}
-	answer := make([]byte, size+1)
+	answer := make([]byte, size+echoResult)
 	if _, err := io.ReadFull(conn, answer); err != nil {
-		return NoPathFault, err
+		return err
 	}
-	reverse := PathFault(answer[size])
-	if reverse > LargeDatagramsDropped { // of a later release
-		return NoPathFault, nil
+	if reverse := PathFault(answer[size]); reverse <= LargeDatagramsDropped { // else of a later release
+		p.Reverse = reverse
 	}
-	return reverse, nil
+	p.unanswered = binary.BigEndian.Uint32(answer[size+1:])
+	return nil
 }
 
-// answerEcho answers a request. faultTo returns the fault of the path to the client's port.
-func answerEcho(from io.Reader, to io.Writer, faultTo func(port uint16) PathFault) error {
+// answerEcho answers a request. pathTo returns the state of the path to the client's port.
+func answerEcho(from io.Reader, to io.Writer, pathTo func(port uint16) pathState) error {
 	header := make([]byte, echoHeader)
 	if _, err := io.ReadFull(from, header); err != nil {
 		return err
@@ -179,11 +197,13 @@ func answerEcho(from io.Reader, to io.Writer, faultTo func(port uint16) PathFaul
 	if size > maxEcho {
 		return fmt.Errorf("echo: found %d octets, expected at most %d", size, maxEcho)
 	}
-	answer := make([]byte, size+1)
+	answer := make([]byte, size+echoResult)
 	if _, err := io.ReadFull(from, answer[:size]); err != nil {
 		return err
 	}
-	answer[size] = byte(faultTo(port))
+	back := pathTo(port)
+	answer[size] = byte(back.confirmed())
+	binary.BigEndian.PutUint32(answer[size+1:], back.silent)
 	_, err := to.Write(answer)
 	return err
 }

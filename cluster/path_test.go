@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"testing"
@@ -76,10 +77,84 @@ func TestAnEchoHasTheFaultOfTheOppositePath(t *testing.T) {
 	must(t, err)
 	defer g.Close()
 	from, to := netip.MustParseAddrPort(members["n2"].Address), netip.MustParseAddrPort(members["n1"].Address)
-	for _, want := range []Path{{}, {}, {Reverse: StreamsFail}} {
-		g.recordPath("n2", Path{Stream: os.ErrDeadlineExceeded})
-		if diff := cmp.Diff(want, CheckPath(t.Context(), keys, from, to, testTimeout)); diff != "" {
+	tcp, down := Path{Stream: os.ErrDeadlineExceeded}, Path{Stream: os.ErrDeadlineExceeded, Datagram: os.ErrDeadlineExceeded}
+	for _, c := range []struct{ test, want Path }{
+		{down, Path{unanswered: 1}}, {down, Path{unanswered: 2}}, {tcp, Path{}}, {tcp, Path{}}, {tcp, Path{Reverse: StreamsFail}},
+	} {
+		g.recordPath("n2", c.test)
+		if diff := cmp.Diff(c.want, CheckPath(t.Context(), keys, from, to, testTimeout), cmp.AllowUnexported(Path{})); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
+	}
+}
+
+func TestUnansweredTestsCountOnlyWhileEchoesPass(t *testing.T) {
+	down := Path{Stream: os.ErrDeadlineExceeded, Datagram: os.ErrDeadlineExceeded}
+	for name, c := range map[string]struct {
+		tests []Path
+		want  PathFault
+	}{
+		"new firewall":            {[]Path{{}, {unanswered: 1}, {unanswered: 2}, {unanswered: 2}, {unanswered: 3}}, NothingPasses},
+		"too short":               {[]Path{{}, {unanswered: 1}, {unanswered: 2}}, NoPathFault},
+		"restart":                 {[]Path{{unanswered: 50}, {unanswered: 51}, {unanswered: 51}, {unanswered: 51}}, NoPathFault},
+		"restart behind firewall": {[]Path{{unanswered: 50}, {unanswered: 51}, {unanswered: 52}}, NothingPasses},
+		"frozen process":          {[]Path{{}, {unanswered: 50}, {unanswered: 51}}, NoPathFault},
+		"end of a partition":      {[]Path{{unanswered: 1}, down, {unanswered: 50}, {unanswered: 51}}, NoPathFault},
+		"repaired":                {[]Path{{unanswered: 1}, {unanswered: 2}, {unanswered: 3}, {}}, NoPathFault},
+	} {
+		var s pathState
+		for _, p := range c.tests {
+			s = s.after(p, time.Now())
+		}
+		if s.reverse != c.want {
+			t.Errorf("%s: found the fault %d, want %d", name, s.reverse, c.want)
+		}
+	}
+}
+
+// An earlier release closes the stream at the first byte of an echo.
+func TestAStreamWithoutEchoIsNoFault(t *testing.T) {
+	keys := [][]byte{randomBytes(32)}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close()
+	addr := l.Addr().(*net.TCPAddr).AddrPort()
+	go func() {
+		if conn, err := l.Accept(); err == nil {
+			defer conn.Close()
+			if serverHandshake(conn, keys, addr) == nil {
+				_, _ = conn.Read(make([]byte, 1))
+			}
+		}
+	}()
+	var p Path
+	pathTest{keys, addr, addr, testTimeout}.testStream(t.Context(), &p)
+	if p.Fault() != NoPathFault {
+		t.Errorf("found the fault %d in %+v, want none", p.Fault(), p)
+	}
+}
+
+func TestBrokenPathsBetweenTwoSitesAreOneAlarm(t *testing.T) {
+	members := map[policy.NodeID]Member{}
+	for i, id := range []policy.NodeID{"a1", "a2", "b1", "b2", "b3"} {
+		members[id] = Member{Site: policy.SiteID(id[:1]), Address: fmt.Sprintf("192.0.2.%d:7946", i+1)}
+	}
+	settings, err := readSettings("b1", members)
+	must(t, err)
+	g := &Gossip{self: "b1", paths: map[policy.NodeID]pathState{}}
+	g.settings.Store(settings)
+	for _, id := range settings.order {
+		g.paths[id] = pathState{reverse: StreamsFail}
+	}
+	var got []string
+	for _, a := range g.Alarms() {
+		got = append(got, a.Cause+": "+a.Title+": "+a.Detail)
+	}
+	want := []string{
+		"gossip/a/b: gossip between a and b is partly blocked: TCP from a1 to b1 fails, although UDP passes",
+		"gossip/b/b: gossip within b is partly blocked: TCP from b2 to b1 fails, although UDP passes",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

@@ -21,6 +21,8 @@ const (
 	// maxBrokenPaths limits the repeated tests of a round, and the alarms. In a large cluster, one
 	// firewall breaks all paths of a node.
 	maxBrokenPaths = 8
+	// fallbackPings is the number of pings from the gossip port. A single loss proves nothing.
+	fallbackPings = 5
 )
 
 // pathState has the results of the path to one node.
@@ -30,6 +32,10 @@ type pathState struct {
 	inARow  int       // tests that have found this fault
 	reverse PathFault // of the last test
 	since   time.Time // of the first fault in either direction; zero without a fault
+
+	silent     uint32 // tests in a row that the node has not answered at all
+	unanswered uint32 // the same number of the opposite path, from the last echo
+	rises      int    // echoes that have raised unanswered since it last fell
 }
 
 // after returns the state after another test.
@@ -37,6 +43,20 @@ func (s pathState) after(p Path, now time.Time) pathState {
 	next := pathState{tested: now, fault: p.Fault(), inARow: 1, reverse: p.Reverse}
 	if next.fault == s.fault {
 		next.inARow += s.inARow
+	}
+	if p.silent() {
+		next.silent = s.silent + 1
+	}
+	next.unanswered = p.unanswered
+	switch {
+	case next.unanswered > s.unanswered:
+		next.rises = s.rises + 1
+	case next.unanswered == s.unanswered:
+		next.rises = s.rises
+	}
+	// An outage of this node explains two rises: its whole length, and a test that ran at its end.
+	if next.rises >= pathFall {
+		next.reverse = NothingPasses
 	}
 	switch {
 	case next.suspect() && s.suspect():
@@ -96,8 +116,11 @@ func (g *Gossip) testPath(ctx context.Context, id policy.NodeID, to netip.AddrPo
 		return Path{Stream: errBlocked, Datagram: errBlocked}
 	}
 	p := pathTest{*g.streamKeys.Load(), g.bound, to, pathTimeout}.run(ctx)
-	if p.Datagram != nil {
-		// A firewall without state may pass answers only to the gossip port.
+	// A firewall without state may pass answers only to the gossip port.
+	for range fallbackPings {
+		if p.Datagram == nil || ctx.Err() != nil {
+			break
+		}
 		_, p.Datagram = g.list.Ping(string(id), net.UDPAddrFromAddrPort(to))
 	}
 	return p
@@ -125,14 +148,14 @@ func (g *Gossip) pathStates() map[policy.NodeID]pathState {
 	return maps.Clone(g.paths)
 }
 
-// faultTo returns the confirmed fault of the path to the node with an address.
-func (g *Gossip) faultTo(addr netip.AddrPort) PathFault {
+// pathTo returns the state of the path to the node with an address.
+func (g *Gossip) pathTo(addr netip.AddrPort) pathState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, at := range g.settings.Load().addrs {
 		if at == addr {
-			return g.paths[id].confirmed()
+			return g.paths[id]
 		}
 	}
-	return NoPathFault
+	return pathState{}
 }

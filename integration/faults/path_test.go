@@ -144,6 +144,7 @@ func TestPartlyBlockedGossip(t *testing.T) {
 		{"tcp", "oifname to-a tcp dport 7946 drop; iifname to-a tcp dport 7946 drop", "TCP from", "allow tcp port 7946"},
 		{"inbound-tcp", "oifname to-a tcp dport 7946 reject with tcp reset", "TCP from b to a fails", "allow tcp port 7946 from 10.2.0.5 to 10.1.0.5"},
 		{"inbound-udp", "oifname to-a udp dport 7946 drop", "UDP from b to a fails", "allow udp port 7946 from 10.2.0.5 to 10.1.0.5"},
+		{"all-inbound", "oifname to-a th dport 7946 drop", "TCP and UDP from b to a fail", "allow tcp and udp port 7946 from 10.2.0.5 to 10.1.0.5"},
 		// Votes pass as answers to those of a.
 		{"only-outbound", "ct state established accept; oifname to-a th dport 7946 drop", "TCP from b to a fails", "allow tcp port 7946 from 10.2.0.5"},
 	} {
@@ -169,8 +170,10 @@ func TestPartlyBlockedGossip(t *testing.T) {
 			s.nodes["a"].Start()
 			testkit.Eventually(t, func() error {
 				found := s.doctor("a", "failed")
-				if !strings.Contains(found, c.remedy) || strings.Contains(found, "public_key") {
-					return fmt.Errorf("doctor has found %q, expected %q and no doubt about a key", found, c.remedy)
+				// If nothing arrives, doctor can't tell a firewall from a wrong key, and names both.
+				needlessDoubt := strings.Contains(found, "public_key") && c.name != "all-inbound"
+				if !strings.Contains(found, c.remedy) || needlessDoubt {
+					return fmt.Errorf("doctor has found %q, expected %q and no needless doubt about a key", found, c.remedy)
 				}
 				return nil
 			})

@@ -104,6 +104,8 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 		switch {
 		case !t.address.IsValid():
 			found = append(found, notTested("it does not listen on the address of the node", "").of(t.purpose+" over "+t.network))
+		case i == 0 && errors.Is(errs[0], cluster.ErrNoEcho) && path.Datagram == nil:
+			found = append(found, notTested("it ends the test after the handshake, as an earlier release does", "").of(t.String()))
 		case i == 1 && errors.Is(errs[0], cluster.ErrWrongKey):
 			found = append(found, notTested("it needs the same gossip key", "").of(t.String()))
 		default:
@@ -111,9 +113,12 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 		}
 	}
 	found = append(found, d.pathFindings(p, path)...)
-	if m, known := p.member(); known && m.State != api.Alive && path == (cluster.Path{}) {
+	faultless := path.Stream == nil && path.Fault() == cluster.NoPathFault && path.Reverse == cluster.NoPathFault
+	if m, known := p.member(); known && m.State != api.Alive && faultless {
+		// From here, a firewall that drops all its packets looks the same as a wrong key.
+		inbound := cluster.BrokenPath{Source: p.GossipAddress(), Target: d.Settings.Node.GossipAddress(), Fault: cluster.NothingPasses}
 		found = append(found, failed("its ports answer, but the running node gets no valid message from it",
-			"run pharos doctor there. Its public_key, its site and cluster.name must be the same in both configurations"))
+			inbound.Remedy()+", and run pharos doctor there. Its public_key, its site and cluster.name must be the same in both configurations"))
 	}
 	return found
 }
