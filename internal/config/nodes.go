@@ -140,6 +140,11 @@ func (r *settingsReader) validateNodeAddresses(root *yamlNode) {
 			r.errorf(v.get("address"), "found %s, which is already the address of the node at %s: set another address or port", m.Address, first)
 		}
 		r.validateReachable(v.get("address"), m.Address)
+		owner := slices.IndexFunc(r.s.Nodes, func(o Node) bool { return o.Address == m.Listen })
+		if owner >= 0 && m.Address.IsValid() && m.Listen != m.Address {
+			r.errorf(v.get("listen"), "found %s, the address of the node %s, expected another address: packets to that node would not leave this host",
+				m.Listen, r.s.Nodes[owner].Name)
+		}
 		if v.has("address") {
 			seen[here] = v.get("address").at
 		}
