@@ -134,7 +134,8 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	if transport == nil {
 		g.bound = s.own
 		if cfg.Listen != "" {
-			if g.bound, err = netip.ParseAddrPort(cfg.Listen); err != nil {
+			g.bound, err = netip.ParseAddrPort(cfg.Listen)
+			if err != nil {
 				return nil, fmt.Errorf("gossip: listen %q: host:port expected: %w", cfg.Listen, err)
 			}
 		}
