@@ -35,7 +35,7 @@ func newPrimary(n *node) *primary {
 	if len(n.w.zone.secondaries) == 0 {
 		return nil
 	}
-	p := &primary{rules: serial.NewZone(zoneName), reports: map[policy.NodeID]serial.Report{}, history: map[uint32]content{}}
+	p := &primary{rules: serial.NewZone(zoneName, 0), reports: map[policy.NodeID]serial.Report{}, history: map[uint32]content{}}
 	p.rules.SetSecondaries(n.w.zone.ids(), n.time())
 	return p
 }

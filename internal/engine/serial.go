@@ -21,13 +21,19 @@ func (e *Engine) SerialCluster(nodes []policy.NodeID) serial.Cluster {
 	}
 	c.Quorum, c.Unreachable = e.State.Reach()
 	c.Shared, c.VoteTTL = e.State.SharesAnswers(), e.State.VoteTTL()
-	var newest policy.Stamp
+	checksum, newest := e.steeringOrders()
+	c.Orders = checksum - e.ordersAtStart
+	c.OwnOrder = slices.Contains(reachable, newest.Node)
+	return c
+}
+
+// steeringOrders returns a checksum of the entries of the kinds in steering, and the stamp of the newest.
+func (e *Engine) steeringOrders() (checksum uint64, newest policy.Stamp) {
 	for s := range e.Replica.Entries(steering...) {
-		c.Orders += uint64(s.Entry.Stamp.Wall) + uint64(s.Entry.Stamp.Logical)
+		checksum += uint64(s.Entry.Stamp.Wall) + uint64(s.Entry.Stamp.Logical)
 		if s.Entry.Stamp.Compare(newest) > 0 {
 			newest = s.Entry.Stamp
 		}
 	}
-	c.OwnOrder = slices.Contains(reachable, newest.Node)
-	return c
+	return checksum, newest
 }

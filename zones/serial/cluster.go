@@ -24,7 +24,8 @@ type Cluster struct {
 	Unreachable []policy.SiteID
 	// Split is set if a node is unreachable. It may still write versions for the same secondaries.
 	Split bool
-	// Orders is a checksum of the entries with which operators change answers.
+	// Orders is a checksum of the entries with which operators change answers. It is 0 while they
+	// are the same as at the start of the node.
 	Orders uint64
 	// OwnOrder is set if the newest of them is from Self, or from a reachable node. At the end of a
 	// partition, the orders of the majority arrive before its nodes count as reachable.

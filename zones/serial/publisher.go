@@ -207,7 +207,7 @@ func (p *Publisher) step(v View) (map[string]Effects, time.Duration) {
 	}
 	for name, s := range p.sources {
 		if p.rules[name] == nil {
-			p.rules[name] = NewZone(name)
+			p.rules[name] = NewZone(name, p.cluster.Orders) // of the last step
 		}
 		if s.current {
 			own.Zones[name] = 0

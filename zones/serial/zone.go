@@ -25,15 +25,15 @@ type Zone struct {
 	repeats     int           // in the present series
 	overtaken   time.Time     // since when a secondary is ahead of newest; zero if none is
 
-	started         bool
 	orders, answers uint64    // their checksums at the last step with a content
 	ordered         time.Time // when an order changed the answers that may need bids; zero if there is none
 	frozen          bool      // the node may write no version, for lack of quorum
 	withheld        time.Time // since when it has another content than newest for that reason; zero if it has not
 }
 
-// NewZone returns the state of a zone after a start. The name is canonical.
-func NewZone(name string) *Zone { return &Zone{name: name} }
+// NewZone returns the state of a zone before its first step. The name is canonical. orders is
+// Cluster.Orders from before the zone was served: those orders allow no version without quorum.
+func NewZone(name string, orders uint64) *Zone { return &Zone{name: name, orders: orders} }
 
 // Effects lists the caller's duties after a step.
 type Effects struct {
@@ -88,9 +88,6 @@ func (z *Zone) Stored() { z.storing = false }
 // followOrders notices an order that changes the answers. A node that waits for peers has no
 // content, and compares its first one with the newest version.
 func (z *Zone) followOrders(c Cluster, own Content, now time.Time) {
-	if !z.started {
-		z.started, z.orders = true, c.Orders
-	}
 	if own.Digest == [32]byte{} {
 		return
 	}

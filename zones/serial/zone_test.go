@@ -26,7 +26,7 @@ func clusterOf(self policy.NodeID) Cluster {
 
 // zoneWith returns a zone whose secondary has answered with a serial, or has failed if that is 0.
 func zoneWith(serial uint32) *Zone {
-	z := NewZone(shop)
+	z := NewZone(shop, 0)
 	z.SetSecondaries([]Secondary{provider}, noon)
 	var err error
 	if serial == 0 {
@@ -106,7 +106,7 @@ func TestStep(t *testing.T) {
 }
 
 func TestFirstVersionWaitsForSecondaries(t *testing.T) {
-	z := NewZone(shop)
+	z := NewZone(shop, 0)
 	z.SetSecondaries([]Secondary{provider}, noon)
 	if fx := z.Step(clusterOf("a1"), Version{}, Content{Digest: x, FileSerial: 1}, noon); len(fx.Ask) != 1 || fx.Write.Number != 0 {
 		t.Errorf("found %+v, expected a query and no version", fx)
@@ -145,13 +145,14 @@ func TestOnlyAnOrderThatChangesAnswersAllowsVersions(t *testing.T) {
 		steps  []step // after a start; the newest version has the answers 1
 		writes bool
 	}{
-		"order":                        {[]step{{1, 1}, {2, 2}}, true},
-		"order while the node waits":   {[]step{{1, 0}, {2, 0}, {2, 2}}, true},
-		"start with other services":    {[]step{{2, 2}}, false},
-		"reload":                       {[]step{{1, 1}, {1, 2}}, false},
-		"order for another zone":       {[]step{{1, 1}, {2, 1}}, false},
-		"reload, then such an order":   {[]step{{1, 2}, {2, 2}}, false},
-		"such an order, then a reload": {[]step{{1, 1}, {2, 1}, {2, 2}}, false},
+		"order":                        {[]step{{0, 1}, {2, 2}}, true},
+		"order before the first step":  {[]step{{2, 2}}, true},
+		"order while the node waits":   {[]step{{0, 0}, {2, 0}, {2, 2}}, true},
+		"start with other services":    {[]step{{0, 2}}, false},
+		"reload":                       {[]step{{0, 1}, {0, 2}}, false},
+		"order for another zone":       {[]step{{0, 1}, {2, 1}}, false},
+		"reload, then such an order":   {[]step{{0, 2}, {2, 2}}, false},
+		"such an order, then a reload": {[]step{{0, 1}, {2, 1}, {2, 2}}, false},
 	} {
 		z, c := zoneWith(104), clusterOf("c1")
 		var fx Effects
