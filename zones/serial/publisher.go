@@ -75,6 +75,7 @@ type source struct {
 	// its addresses.
 	recent  []*transfer.Content
 	offered *transfer.Content // at the last step; nil if transfers are refused
+	written *transfer.Content // of the last version of this node, which a slow disk can outdate
 	stamp   policy.Stamp
 	newest  Version
 }
@@ -170,12 +171,18 @@ func (s *source) update(z *zones.Zone, r *policy.Revision) error {
 
 // selectOffer sets the content to transfer, and changes fx if that is a recent content.
 func (s *source) selectOffer(fx *Effects) {
-	i := slices.IndexFunc(s.recent, func(c *transfer.Content) bool { return c.Digest() == s.newest.Digest })
+	if fx.Write.Number != 0 {
+		s.written = s.content
+	}
+	former := slices.Concat(s.recent, []*transfer.Content{s.offered, s.written})
+	i := slices.IndexFunc(former, func(c *transfer.Content) bool {
+		return c != nil && c.Digest() == s.newest.Digest && c.SameExceptTexts(s.content)
+	})
 	switch {
 	case fx.Transfer:
-		s.offered, s.recent = s.content, nil
+		s.offered, s.recent, s.written = s.content, nil, nil
 	case s.current && i >= 0:
-		s.offered = s.recent[i]
+		s.offered = former[i]
 		fx.Transfer, fx.Serial = true, s.newest.Serial()
 	default:
 		s.offered = nil

@@ -38,6 +38,20 @@ func TestVersionWithOutdatedTextsIsTransferred(t *testing.T) {
 		}
 	}
 
+	// The disk stores the next version only after further updates.
+	s.selectOffer(&Effects{Write: Version{Number: 8}})
+	next := s.content
+	for value := range 2 * maxRecent {
+		change("192.0.2.9", -1-value)
+		if s.selectOffer(&Effects{}); s.offered != written {
+			t.Fatalf("the former version is refused after %d updates", 1+value)
+		}
+	}
+	s.newest = Version{Number: 8, Digest: next.Digest()}
+	if s.selectOffer(&Effects{}); s.offered != next {
+		t.Error("the next version is refused")
+	}
+
 	// A version with other addresses than the answers must not spread.
 	change("192.0.2.10", 0)
 	var fx Effects

@@ -17,8 +17,9 @@ type Content struct {
 type Zone struct {
 	name        string
 	secondaries []*secondary
-	newest      Version       // at the last step
-	proposed    Version       // the last version that this node tried to store
+	newest      Version // at the last step
+	proposed    Version // the last version that this node tried to store
+	proposedAt  time.Time
 	storing     bool          // the disk has not answered for proposed yet
 	lastRepeat  time.Time     // of a version with the same content as the one before
 	backoff     time.Duration // from lastRepeat to the next repeat
@@ -142,8 +143,17 @@ func (z *Zone) needsVersion(c Cluster, own Content, now time.Time) bool {
 	return !current || overtaken || endsBids || lacksBids
 }
 
-// propose sets fx.Write, or the time for that if the last version had the same content.
+// minInterval is the time between two versions with the same addresses. Without it, a flood of updates
+// would push the serials of secondaries out of the history, and each order would need a full transfer.
+const minInterval = 250 * time.Millisecond
+
+// propose sets fx.Write, or the time for that if the last version had the same content or addresses.
 func (z *Zone) propose(fx *Effects, c Cluster, own Content, now time.Time) {
+	canWait := c.Quorum && own.Answers == z.newest.Answers
+	if due := z.proposedAt.Add(minInterval); canWait && now.Before(due) && !now.Before(z.proposedAt) {
+		fx.Wake = earlier(fx.Wake, due)
+		return
+	}
 	if own.Digest == z.proposed.Digest {
 		pause := z.backoff
 		if own.Answers != 0 && z.repeats <= maxBids { // the other side of a partition may have bids left
@@ -164,7 +174,8 @@ func (z *Zone) propose(fx *Effects, c Cluster, own Content, now time.Time) {
 		}
 	}
 	if v.Number > z.newest.Number { // only a forged entry makes it overflow
-		fx.Write, z.proposed, z.storing = v, v, true
+		fx.Write, z.storing = v, true
+		z.proposed, z.proposedAt = v, now
 	}
 }
 

@@ -116,11 +116,11 @@ func TestFirstVersionWaitsForSecondaries(t *testing.T) {
 func TestRejectedSerialIsNotReused(t *testing.T) {
 	z, c := zoneWith(0), clusterOf("a1")
 	first := z.Step(c, Version{}, Content{Digest: x, FileSerial: 1}, noon).Write
-	if fx := z.Step(c, Version{}, Content{Digest: y, FileSerial: 1}, noon); fx.Write.Number != 0 {
+	if fx := z.Step(c, Version{}, Content{Digest: y, FileSerial: 1}, noon.Add(minInterval)); fx.Write.Number != 0 {
 		t.Errorf("found a second write during the first: %+v", fx)
 	}
 	z.Stored()
-	if second := z.Step(c, Version{}, Content{Digest: y, FileSerial: 1}, noon).Write; second.Number <= first.Number {
+	if second := z.Step(c, Version{}, Content{Digest: y, FileSerial: 1}, noon.Add(minInterval)).Write; second.Number <= first.Number {
 		t.Errorf("found %d after %d", second.Number, first.Number)
 	}
 }
@@ -136,6 +136,29 @@ func TestSecondaryThatRaisesTheSerial(t *testing.T) {
 	}
 	if writes < 10 || writes > 20 {
 		t.Errorf("found %d versions in 10 minutes, expected about one per minute", writes)
+	}
+}
+
+func TestFloodOfTextsIsPacedButAddressesAreNot(t *testing.T) {
+	z, c := zoneWith(104), clusterOf("b1")
+	newest, versions := Version{Number: 104, Digest: x, Answers: 1}, 0
+	for i := range 100 {
+		now := noon.Add(time.Duration(i) * 10 * time.Millisecond)
+		fx := z.Step(c, newest, Content{Digest: [32]byte{9, byte(i)}, Answers: 1}, now)
+		if fx.Write.Number == 0 && fx.Wake.Sub(now) > minInterval {
+			t.Fatalf("after %d updates, the next step is at %v", i, fx.Wake)
+		}
+		if fx.Write.Number != 0 {
+			newest = fx.Write
+			versions++
+			z.Stored()
+		}
+	}
+	if versions != 4 {
+		t.Errorf("found %d versions in a second, expected 4", versions)
+	}
+	if z.Step(c, newest, Content{Digest: y, Answers: 2}, noon.Add(991*time.Millisecond)).Write.Number == 0 {
+		t.Error("a change of addresses waits")
 	}
 }
 
