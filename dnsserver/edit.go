@@ -77,11 +77,40 @@ func (c *compiler) replaceEntries(owners [][]byte, yield func()) {
 	}
 }
 
-// in returns a copy of a steered name for another edition of its zone. Both share their records.
+// in returns a steered name for an edition of its zone. A copy shares the records of s.
 func (s *steered) in(zone *zoneAnswers) *steered {
+	if s.zone == zone {
+		return s
+	}
 	c := *s
 	c.zone = zone
+	// A pointer into s would keep the former edition in memory.
+	if len(c.choices) == 1 {
+		c.choices = c.only[:]
+	}
+	c.gather()
 	return &c
+}
+
+// in returns the specials for other editions of the same zones. Edits change no CNAME and no
+// steered name, so nothing is composed or signed again.
+func (x *specials) in(editions []*zoneAnswers) *specials {
+	byBase := make(map[*zoneAnswers]*zoneAnswers, len(editions))
+	for _, z := range editions {
+		byBase[z.base] = z
+	}
+	next := *x
+	next.entries = slices.Clone(x.entries)
+	for i, e := range x.entries {
+		if e.zone != nil {
+			next.entries[i].zone = byBase[e.zone.base]
+		}
+	}
+	next.hidden = make(map[hiddenName]*signedSet, len(x.hidden))
+	for name, nsec := range x.hidden {
+		next.hidden[hiddenName{byBase[name.zone.base], name.wire}] = nsec
+	}
+	return &next
 }
 
 // sameBase reports whether two zones differ at most in the records of entries.

@@ -3,7 +3,9 @@ package dnsserver
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -41,6 +43,7 @@ func TestEditsReachAllAnswers(t *testing.T) {
 		for range 3 {
 			d.Zones = editor.Apply(files, drawRecords(t, apexes))
 			v = nextView(v, d)
+			compareSpecials(t, *v)
 			for _, z := range d.Zones {
 				z.Walk(func(owner []byte, _ []zones.RRset, _ zones.NodeFlags) bool {
 					name := strings.Replace(zones.NameText(owner), "*", "any", 1)
@@ -56,6 +59,17 @@ func TestEditsReachAllAnswers(t *testing.T) {
 			}
 		}
 	})
+}
+
+// compareSpecials expects that the specials of a view are those that its zones give anew.
+func compareSpecials(t failer, v view) {
+	got := v.special
+	want := v.settle()
+	same := func(a, b special) bool { return a.zone == b.zone && reflect.DeepEqual(a, b) }
+	sameNSEC := func(a, b *signedSet) bool { return reflect.DeepEqual(a, b) }
+	if !slices.EqualFunc(got.entries, want.entries, same) || !maps.EqualFunc(got.hidden, want.hidden, sameNSEC) {
+		t.Fatalf("found the specials %v, expected %v", got, want)
+	}
 }
 
 // comparePaths returns the answer to a question, which both paths must agree on.

@@ -208,6 +208,33 @@ func TestLargeFailoverDelaysNoOtherChange(t *testing.T) {
 	if !has("s1.shop.example.", "192.0.2.7") || !has("s2.shop.example.", "192.0.2.9") || len(s.view.Load().unsigned) > 0 {
 		t.Error("expected the newest answer of each name")
 	}
+
+	// Updates arrive faster than the names are signed.
+	var editor zones.Editor
+	files := d.Zones
+	update := func(value string) {
+		d.Zones = editor.Apply(files, map[string]policy.Records{"_acme-challenge.shop.example.": {Texts: []string{value}}})
+		s.Set(d)
+	}
+	for i := range 90 {
+		d = changed(d, fmt.Sprintf("s%d.shop.example.", i), "192.0.2.6")
+	}
+	s.Set(d)
+	update("a")
+	if has("s1.shop.example.", "192.0.2.6") {
+		t.Error("the update has waited for the signatures of the failover")
+	}
+	signed := s.view.Load()
+	signed.signUnsigned(func() {})
+	update("b")
+	s.serveSigned(signed)
+	v := s.view.Load()
+	if !has("s1.shop.example.", "192.0.2.6") || len(v.unsigned) > 0 {
+		t.Error("the update has discarded the signatures of the failover")
+	}
+	if slices.ContainsFunc(v.steered, func(name *steered) bool { return name.zone != v.zones[0] }) {
+		t.Error("a name is answered from a former edition of its zone")
+	}
 }
 
 // BenchmarkFailoverOf1000 changes the A, AAAA and NSEC records of 1,000 names at once.

@@ -85,21 +85,33 @@ func (s *steered) hasDecision() bool { return s.from != nil && (!s.from.Fail || 
 // signPending signs the answers that Set has left unsigned, and serves them together. Set goes on
 // meanwhile, so that a failover of many names delays no other change.
 func (s *Server) signPending() {
-	v, yield := s.view.Load(), s.newYield()
+	v := s.view.Load()
+	v.signUnsigned(s.newYield())
+	s.serveSigned(v)
+}
+
+// signUnsigned signs the answers in unsigned, which no query reads yet.
+func (v *view) signUnsigned(yield func()) {
 	for i, next := range v.unsigned {
 		next.sign(v.steered[i])
 		yield()
 	}
+}
+
+// serveSigned puts the answers that v has signed into the present view.
+func (s *Server) serveSigned(v *view) {
 	s.setting.Lock()
 	defer s.setting.Unlock()
 	w := *s.view.Load()
-	if w.special != v.special { // its names have other numbers, and Set has asked for another call
+	if !w.special.sameNumbers(v.special) { // Set has asked for another call
 		return
 	}
 	w.steered, w.unsigned = slices.Clone(w.steered), maps.Clone(w.unsigned)
 	for i, next := range v.unsigned {
-		if w.unsigned[i] != nil && w.steered[i] == v.steered[i] { // also if a newer answer waits: changes may never pause
-			w.steered[i] = next
+		served, former := w.steered[i], v.steered[i]
+		unchanged := served.from == former.from && served.zone.base == former.zone.base
+		if unchanged && w.unsigned[i] != nil { // also if a newer answer waits: changes may never pause
+			w.steered[i] = next.in(served.zone)
 		}
 		if w.unsigned[i] == next {
 			delete(w.unsigned, i)

@@ -126,6 +126,11 @@ type hiddenName struct {
 	wire string
 }
 
+// sameNumbers reports whether the steered names have the same numbers in other, which may be nil.
+func (x *specials) sameNumbers(other *specials) bool {
+	return x == other || other != nil && slices.Equal(x.names, other.names)
+}
+
 // hide signs the NSEC record of a steered name that a deeper zone hides, if its zone is signed.
 func (x *specials) hide(z *zoneAnswers, wire []byte) {
 	if z.signer != nil {
@@ -363,14 +368,20 @@ func (v *view) negativeTTL(o *outcome) uint32 {
 // next returns the following view. It compiles only new data, and calls yield regularly.
 func (v *view) next(d Data, yield func()) *view {
 	w := &view{set: v.set, counters: v.counters, data: d}
-	if slices.Equal(d.Zones, v.data.Zones) && slices.Equal(d.Failed, v.data.Failed) && v.special != nil {
-		w.zones, w.index, w.special, w.ahead = v.zones, v.index, v.special, v.ahead
+	sameFiles := slices.EqualFunc(d.Zones, v.data.Zones, sameBase)
+	if sameFiles { // the prepared zones are still to come
+		w.ahead = v.ahead
+	}
+	sameNames := sameFiles && slices.Equal(d.Failed, v.data.Failed) && v.special != nil
+	if sameNames && slices.Equal(d.Zones, v.data.Zones) {
+		w.zones, w.index, w.special = v.zones, v.index, v.special
 	} else {
 		w.zones = v.compileZones(d, yield)
 		w.index.build(w.zones)
-		w.special = w.settle()
-		if slices.EqualFunc(d.Zones, v.data.Zones, sameBase) { // the prepared zones are still to come
-			w.ahead = v.ahead
+		if sameNames {
+			w.special = v.special.in(w.zones)
+		} else {
+			w.special = w.settle()
 		}
 	}
 	w.setSerials()
@@ -444,7 +455,8 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer, re
 		}
 		return nil
 	}
-	if v.special != x {
+	sameNumbers := x.sameNumbers(v.special)
+	if !sameNumbers {
 		was := make(map[string]*steered, len(v.steered))
 		for i, s := range v.steered {
 			was[v.special.names[i]] = s
@@ -455,13 +467,14 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer, re
 	var changed []int
 	for i, n := range x.names {
 		a, at, s := answers[n], &x.entries[i], old(i)
-		sameZone := s != nil && s.zone == at.zone
+		sameZone := s != nil && s.zone.base == at.zone.base // edits change no steered record
+		if sameZone {
+			s = s.in(at.zone)
+		}
 		switch pending := v.unsigned[i]; {
 		case sameZone && s.from == a:
 			all[i] = s
-		case s != nil && s.from == a && s.zone.base == at.zone.base: // edits change no steered record
-			all[i] = s.in(at.zone)
-		case v.special == x && pending != nil && pending.from == a:
+		case sameZone && sameNumbers && pending != nil && pending.from == a:
 			all[i], unsigned[i] = s, pending
 		case sameZone && at.zone.signer != nil && s.hasDecision():
 			all[i], unsigned[i], changed = s, compileSteered(at.wire, at.zone, a, v.counters), append(changed, i)

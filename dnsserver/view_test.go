@@ -25,7 +25,7 @@ func manySteered(t testing.TB, n int) Data {
 			A: []policy.Member{{Site: "a", Addrs: ips("203.0.113.1")}, {Site: "b", Addrs: ips("203.0.113.2")}},
 		}}}
 	}
-	z, err := mustZone(t, "shop.example.", smallZone+"alias CNAME s1\n").WithNames(names...)
+	z, err := mustZone(t, "shop.example.", smallZone+"alias CNAME s1\n_acme-challenge TXT placeholder\n").WithNames(names...)
 	if err != nil {
 		t.Fatal(err)
 	}
