@@ -114,7 +114,7 @@ func (s *State) comparePlain(after *State, scopes []policy.Scope) (list []policy
 	return list
 }
 
-// plainAnswer returns the addresses of a plain name, and their longest TTL in seconds.
+// plainAnswer returns the addresses of a plain name, and the TTL of its override or its file, in seconds.
 func (s *State) plainAnswer(name string) (v4, v6 []netip.Addr, ttl uint32) {
 	file := s.plainName(name)
 	file4, file6 := splitFamilies(file.Addresses)
@@ -170,6 +170,9 @@ func (s *State) describePlain(after *State, name string, p *policy.Preview) {
 	warn := func(format string, args ...any) { p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...)) }
 	had4, had6, ttl := s.plainAnswer(name)
 	has4, has6, _ := after.plainAnswer(name)
+	if v := s.plainOverride(name); v != nil && len(had4)+len(had6) > len(v.Addresses) {
+		ttl = max(ttl, s.plainName(name).TTL) // of the family that it has kept
+	}
 	if s.plainAnswerText(name) != after.plainAnswerText(name) && ttl > seconds(policy.PlainTTL) {
 		warn("resolvers can keep the former answer of %s for its TTL of %s", name, ttlText(ttl))
 	}

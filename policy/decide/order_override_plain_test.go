@@ -94,6 +94,15 @@ func TestOverrideOfAPlainName(t *testing.T) {
 	}
 }
 
+func TestKeptFamilyHasTheTTLOfItsFile(t *testing.T) {
+	s, now, _ := withPlainNames(t)
+	giveOrder(t, s, overrideOrder("name/"+vpn, &policy.Override{Addresses: addrs("192.0.2.9"), KeepOther: true}), now)
+	p := giveOrder(t, s, overrideOrder("name/"+vpn, &policy.Override{Addresses: addrs("192.0.2.9", "2001:db8::9")}), now)
+	if !slices.Contains(p.Warnings, "resolvers can keep the former answer of vpn.example. for its TTL of 1h") {
+		t.Errorf("warnings: %q", p.Warnings)
+	}
+}
+
 func TestNamesThatCannotBeOverridden(t *testing.T) {
 	s, now, _ := withPlainNames(t)
 	spare := policy.Override{Addresses: addrs("192.0.2.9")}
