@@ -190,8 +190,7 @@ type choice struct {
 // set only if it is down or not eligible, or another endpoint is preferred. It enters the set only
 // if it is up and its return policy allows it. An unknown endpoint is tried only if all endpoints
 // in the set are down and none is up.
-func (s *State) chooseEndpoints(svc int, c chain, views []endpointView) choice {
-	in := &s.ix.services[svc]
+func (s *State) chooseEndpoints(in *serviceInfo, c chain, views []endpointView) choice {
 	fresh := !anyView(views, isInSet) // there is no move yet, or its endpoints are no longer configured
 	stays := func(v *endpointView) bool { return v.eligible && v.health != policy.Down && (v.inSet || fresh) }
 	keptOrReady := func(v *endpointView) bool { return stays(v) || v.eligible && v.health == policy.Up && v.ready }

@@ -132,11 +132,15 @@ func (s *State) staysOnIPv4(in *serviceInfo, b bound, c chain, ipv4, all []endpo
 		}
 	}
 	s.checkReadmissions(in, b, c, ipv4)
-	takesOver := func(e int) bool {
-		v := &ipv4[e]
-		waits := !v.inSet && v.preferred && !v.ready
-		return !waits && !s.needsRamp(in, e, c, ipv4)
+	// Over both families, the answer counts as dead, and its successor would need no readmission.
+	s.checkReadmissions(in, b, c, all)
+	next := s.chooseEndpoints(in, c, all).set
+	for e, v := range ipv4 {
+		if waits := !v.inSet && v.preferred && !v.ready; next[e] && waits {
+			return true
+		}
 	}
+	takesOver := func(e int) bool { return next[e] && !s.needsRamp(in, e, c, ipv4) }
 	return !slices.ContainsFunc(complete, takesOver)
 }
 
@@ -157,28 +161,36 @@ func (ep *endpointInfo) has(f policy.Family) bool {
 	return (f == policy.IPv6 || len(v4) > 0) && (f == policy.IPv4 || len(v6) > 0)
 }
 
-// bestFamily returns the first of familyOrder in which eligible endpoints are up, or may be. A family
-// in which a place has min_healthy of them comes first.
+// bestFamily returns the first of familyOrder in which eligible endpoints are up, or may be. IPv4
+// precedes both families if only then a place has min_healthy of them.
 func (in *serviceInfo) bestFamily(c chain, views map[policy.Family][]endpointView) policy.Family {
 	differs := func(v *endpointView) bool { return v.eligible && v.ipv4 != v.ipv6 }
 	if !anyView(views[policy.AllFamilies], differs) { // each family gives the same choice
 		return policy.AllFamilies
 	}
 	working := c.move != nil && !c.move.NoneUp
-	for _, least := range []int{max(in.MinHealthy, 1), 1} {
-		for i, f := range familyOrder {
-			// Unknown health never removes an endpoint, so it is no reason to give up a family either.
-			mayStay := working && i >= slices.Index(familyOrder, c.family())
-			works := func(v *endpointView) bool { return isUp(v) || mayStay && isInService(v) }
-			_, enough := in.pickPlaces(views[f], works, least)
-			// An endpoint without addresses of the family does not show that it works.
-			proven := false
-			for e := range in.eps {
-				proven = proven || works(&views[f][e]) && in.eps[e].has(f)
-			}
-			if enough && proven {
-				return f
-			}
+	for _, pass := range []struct {
+		family policy.Family
+		least  int
+	}{
+		{policy.AllFamilies, max(in.MinHealthy, 1)},
+		{policy.IPv4, max(in.MinHealthy, 1)},
+		{policy.AllFamilies, 1},
+		{policy.IPv4, 1},
+		{policy.IPv6, 1}, // no number of such endpoints helps a client without IPv6
+	} {
+		f := pass.family
+		// Unknown health never removes an endpoint, so it is no reason to give up a family either.
+		mayStay := working && slices.Index(familyOrder, f) >= slices.Index(familyOrder, c.family())
+		works := func(v *endpointView) bool { return isUp(v) || mayStay && isInService(v) }
+		_, enough := in.pickPlaces(views[f], works, pass.least)
+		// An endpoint without addresses of the family does not show that it works.
+		proven := false
+		for e := range in.eps {
+			proven = proven || works(&views[f][e]) && in.eps[e].has(f)
+		}
+		if enough && proven {
+			return f
 		}
 	}
 	for _, f := range familyOrder {

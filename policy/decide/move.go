@@ -110,7 +110,7 @@ func (st *step) nextMove(in *serviceInfo, svc int, b bound, c chain, views []end
 	if !st.MakesMoves() {
 		return nil
 	}
-	ch := st.chooseEndpoints(svc, c, views)
+	ch := st.chooseEndpoints(in, c, views)
 	history := st.nextHistory(in, c, views, ch)
 	last, unreadable := st.unreadable[chainKey(in.ID, b.stamp, b.overrideStamp())]
 	differs := c.move == nil || st.needsMove(in, c, ch, history)
