@@ -125,7 +125,7 @@ func (n *Node) watchKeys(ctx context.Context) error {
 		s, nodes := n.state().running.settings, n.keysOfNodes(ctx)
 		var again <-chan time.Time
 		for _, zone := range n.zoneKeys.Zones() {
-			if all || n.zoneKeys.State(zone).AwaitsServers() {
+			if all || n.zoneKeys.State(zone).DelaysNextStep() {
 				n.zoneKeys.compareServers(ctx, s, zone, nodes)
 			}
 			if all {

@@ -36,6 +36,12 @@ func (s State) WithServers(servers []Server, now time.Time) State {
 // AwaitsServers reports whether some servers of the zone have not confirmed the last step.
 func (s State) AwaitsServers() bool { return s.Spreading || len(s.Lagging) > 0 }
 
+// DelaysNextStep reports whether a step with the keys waits for servers. A zone with one key in use
+// has no such step.
+func (s State) DelaysNextStep() bool {
+	return s.Spreading || s.AwaitsServers() && (len(s.Keys) > 1 || s.parent() == ParentNoDS)
+}
+
 // isFollowedBy reports whether a server has taken the last step of this node, or a later one. It must not
 // sign with a retired key, and must publish the keys that wait, or else the first key.
 func (s State) isFollowedBy(server Server) bool {

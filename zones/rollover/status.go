@@ -94,7 +94,7 @@ func (s State) next() Step {
 	switch {
 	case s.mismatch():
 		return Step{Action: SetDS, Key: first.Tag()}
-	case s.Spreading, s.AwaitsServers() && (len(others) > 0 || s.parent() == ParentNoDS):
+	case s.DelaysNextStep():
 		return Step{Action: AwaitServers}
 	case len(s.DS) > 0 && !s.hasDS(first.PublicKey) && !slices.ContainsFunc(others, s.waits):
 		return setDS
