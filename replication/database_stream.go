@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -248,8 +247,7 @@ func (r *Replicator) checkSlots(ctx context.Context) {
 				if err == nil {
 					slot, err = server.LimitLog(ctx, m.db.Logins, before[d.Name+"/"+t.Name])
 				}
-				failed := err != nil && !errors.Is(err, fs.ErrNotExist) // not each node needs the credentials
-				if failures.Due(d.Name+"/"+t.Name, failed, time.Now()) {
+				if failures.Due(d.Name+"/"+t.Name, err != nil, time.Now()) {
 					r.log.Warn("can't check a replication slot on all members, so slot_limit may not be enforced", "dataset", d.Name, "target", t.Name, "error", err)
 				}
 				if slot != nil {

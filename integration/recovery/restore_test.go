@@ -205,4 +205,14 @@ func checkSlots(t *testing.T, former, primary postgresql) {
 	if err := check("0 and 1"); err != nil {
 		t.Error(err)
 	}
+
+	// Missing credentials are no error, and hide no error of another member.
+	files[0].File += ".missing"
+	if err := check("0 and 1"); err != nil {
+		t.Errorf("without the credentials of a member: %v", err)
+	}
+	files[2].File = dsnFile(t, "postgres://nobody@127.0.0.1:1/postgres")
+	if err := check("0 and 1"); err == nil {
+		t.Error("missing credentials hide that another member is unreachable")
+	}
 }

@@ -37,6 +37,7 @@ type Server interface {
 	Stream(ctx context.Context, started func()) error
 	// LimitLog keeps the log that the members of a database retain for Stream below Options.Limit. It needs neither
 	// Options.DSN nor the store. It returns the successor of last, also with an error, or nil if servers retain no log.
+	// Missing credentials of a member are no error, because not each node needs them.
 	LimitLog(ctx context.Context, members []database.Login, last Slot) (*Slot, error)
 	// Restore restores a base backup and the log after it. It needs only Options.Log.
 	Restore(ctx context.Context, r Restore) (Replayed, error)

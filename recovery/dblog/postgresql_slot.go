@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"slices"
 	"strconv"
 	"time"
@@ -18,13 +19,20 @@ func (p *postgreSQL) LimitLog(ctx context.Context, members []database.Login, slo
 	slot.Limit = p.Limit
 	primary, all := database.CurrentPrimary(observed)
 	known := all == nil
+	lacksCredentials := func(m database.Observed) bool { return errors.Is(m.Err, fs.ErrNotExist) }
+	if slices.ContainsFunc(observed, lacksCredentials) { // that member may be the primary
+		all = nil
+	}
 	var measured []Slot
 	for _, m := range observed {
 		own, writable, err := slot, false, m.Err
 		if err == nil {
 			writable, err = p.checkSlot(ctx, m.Login, known && !m.SameServer(primary), &own)
 		}
-		if all = errors.Join(all, err); writable {
+		if !lacksCredentials(m) {
+			all = errors.Join(all, err)
+		}
+		if writable {
 			measured = append(measured, own)
 		}
 	}
