@@ -189,8 +189,12 @@ func (n *Node) storeAndApply(ctx context.Context, sealed []*cluster.Sealed, appl
 		}
 		return fmt.Errorf("%s: %w; repair the disk, or start the node with --volatile to accept orders in memory only", outcome, err)
 	}
+	subject := "the order"
+	if len(sealed) > 0 && sealed[0].Entry.Kind == policy.KindText {
+		subject = "the update"
+	}
 	if err := n.disk.State().Hangs(); err != nil {
-		return nil, rejected("the order was rejected", err)
+		return nil, rejected(subject+" was rejected", err)
 	}
 	type outcome struct {
 		rev *policy.Revision
@@ -202,7 +206,7 @@ func (n *Node) storeAndApply(ctx context.Context, sealed []*cluster.Sealed, appl
 		// or was told that the disk hangs.
 		var o outcome
 		if err != nil {
-			o.err = rejected("the order was rejected", err)
+			o.err = rejected(subject+" was rejected", err)
 		} else {
 			o.rev, o.err = apply()
 		}
@@ -212,7 +216,7 @@ func (n *Node) storeAndApply(ctx context.Context, sealed []*cluster.Sealed, appl
 	case o := <-done:
 		return o.rev, o.err
 	case <-time.After(orderWait):
-		return nil, rejected("the order takes effect only if the disk still stores it", fmt.Errorf("the disk has not answered for %v", orderWait))
+		return nil, rejected(subject+" takes effect only if the disk still stores it", fmt.Errorf("the disk has not answered for %v", orderWait))
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
