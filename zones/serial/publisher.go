@@ -171,10 +171,10 @@ func (s *source) update(z *zones.Zone, r *policy.Revision) error {
 
 // selectOffer sets the content to transfer, and changes fx if that is a recent content.
 func (s *source) selectOffer(fx *Effects) {
+	former := slices.Concat(s.recent, []*transfer.Content{s.offered, s.written})
 	if fx.Write.Number != 0 {
 		s.written = s.content
 	}
-	former := slices.Concat(s.recent, []*transfer.Content{s.offered, s.written})
 	i := slices.IndexFunc(former, func(c *transfer.Content) bool {
 		return c != nil && c.Digest() == s.newest.Digest && c.SameExceptTexts(s.content)
 	})

@@ -48,7 +48,7 @@ func TestVersionWithOutdatedTextsIsTransferred(t *testing.T) {
 		}
 	}
 	s.newest = Version{Number: 8, Digest: next.Digest()}
-	if s.selectOffer(&Effects{}); s.offered != next {
+	if s.selectOffer(&Effects{Write: Version{Number: 9}}); s.offered != next {
 		t.Error("the next version is refused")
 	}
 
