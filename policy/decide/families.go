@@ -122,26 +122,34 @@ func (s *State) staysOnIPv4(in *serviceInfo, b bound, c chain, ipv4, all []endpo
 	if !lacksIPv6 {
 		return false
 	}
-	// The failure of IPv6 is a failover, unless that would leave files behind. Its repair is a return.
-	isReturn := c.family() == policy.IPv4 || len(in.Needs.Datasets) > 0
-	var complete []int
+	// Over both families, the answer counts as dead, so its successor would need no readmission.
+	s.checkReadmissions(in, b, c, all)
+	next := s.chooseEndpoints(in, c, all).set
+	var complete, successors []int
 	for e := range all {
 		if isUp(&all[e]) && in.eps[e].has(policy.AllFamilies) {
 			complete = append(complete, e)
-			ipv4[e].complete, ipv4[e].since = isReturn, all[e].since
+			if next[e] {
+				successors = append(successors, e)
+			}
 		}
 	}
+	if len(successors) == 0 { // no return brings IPv6 back, so none is announced
+		complete = nil
+	}
+	// The failure of IPv6 is a failover, unless that would leave files behind. Its repair is a return.
+	isReturn := c.family() == policy.IPv4 || len(in.Needs.Datasets) > 0
+	for _, e := range complete {
+		ipv4[e].complete, ipv4[e].since = isReturn, all[e].since
+	}
 	s.checkReadmissions(in, b, c, ipv4)
-	// Over both families, the answer counts as dead, and its successor would need no readmission.
-	s.checkReadmissions(in, b, c, all)
-	next := s.chooseEndpoints(in, c, all).set
 	for e, v := range ipv4 {
-		if waits := !v.inSet && v.preferred && !v.ready; next[e] && waits {
+		if waits := !v.inSet && v.preferred && !v.ready; waits && next[e] {
 			return true
 		}
 	}
-	takesOver := func(e int) bool { return next[e] && !s.needsRamp(in, e, c, ipv4) }
-	return !slices.ContainsFunc(complete, takesOver)
+	takesOver := func(e int) bool { return !s.needsRamp(in, e, c, ipv4) }
+	return !slices.ContainsFunc(successors, takesOver)
 }
 
 // needsRamp reports whether an endpoint is in its ramp, or would begin it with the next move.
