@@ -152,9 +152,21 @@ func (v *verdict) judgeOutage(r plan.Run) {
 	}
 	v.applied[EvidenceOutage]++
 	// An outage is known to be over only when an order has ended, and some applications need seconds for that.
-	if longest.length()-v.usualOrder() > r.Duration()+understated || longest.length() < r.Duration()-overstated {
+	proven := longest.length() - v.usualOrder() - v.pauseAfter(longest)
+	if proven > r.Duration()+understated || longest.length() < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
 	}
+}
+
+// pauseAfter returns the time between the last order that failed in an outage and the next order, or 0 if
+// there is none. The outage may have ended at any moment of it.
+func (r *Record) pauseAfter(outage Period) time.Duration {
+	for i := len(r.Orders) - 2; i >= 0; i-- {
+		if o := r.Orders[i]; o.Error != "" && outage.contains(o.Began) {
+			return r.Orders[i+1].Began.Sub(o.Began)
+		}
+	}
+	return 0
 }
 
 // disturbed reports whether a fault began during a period.

@@ -1,0 +1,44 @@
+package judge
+
+import (
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/plan"
+)
+
+// A customer orders every two seconds. The orders from second 10 to second 50 fail.
+func TestOutageOfAReport(t *testing.T) {
+	at := func(second int) time.Time { return time.Date(2026, 12, 17, 23, 0, second, 0, time.UTC) }
+	const usual, cold = 490 * time.Millisecond, 1510 * time.Millisecond
+	for _, tt := range []struct {
+		name     string
+		from, to int           // seconds of the reported outage
+		first    time.Duration // of the first order after the outage
+		violated bool
+	}{
+		{"it ends with the last order that failed", 11, 50, cold, false},
+		{"it ends too early", 11, 45, usual, true},
+		{"it begins too late", 15, 50, usual, true},
+		{"all orders hang after it", 11, 50, 5 * time.Second, true},
+		{"it is too long", 0, 55, usual, true},
+	} {
+		var r Record
+		for second := 0; second < 100; second += 2 {
+			o := Order{ID: second, Began: at(second), Ended: at(second).Add(usual)}
+			if second >= 10 && second <= 50 {
+				o.Error = "timeout"
+			}
+			if hangsUntil := at(52).Add(tt.first); second > 50 && o.Ended.Before(hangsUntil) {
+				o.Ended = hangsUntil
+			}
+			r.Orders = append(r.Orders, o)
+		}
+		run := plan.Run{Request: plan.Request{Kind: plan.Failover}, Started: at(20), Moved: at(tt.to), Outage: plan.Outage{Failed: at(tt.from)}}
+		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
+		v.judgeOutage(run)
+		if v.applied[EvidenceOutage] != 1 || len(v.violations) > 0 != tt.violated {
+			t.Errorf("%s: found %v, expected a violation: %t", tt.name, v.violations, tt.violated)
+		}
+	}
+}
