@@ -20,12 +20,14 @@ markdown_extensions:
 
 nav:
   - Contents: README.md
-  - Tutorial:
+  - First steps:
+      - traffic.md
+      - tour.md
       - tutorial.md
       - by-hand.md
   - Guides:
       - Run a cluster: [install.md, doctor.md, cluster.md, upgrade.md, sandbox.md]
-      - Steer traffic: [delegation.md, internet.md, public-domain.md, move-signed-domain.md, secondaries.md, dnssec.md, certificates.md, bgp.md]
+      - Steer traffic: [overrides.md, delegation.md, internet.md, public-domain.md, move-signed-domain.md, secondaries.md, dnssec.md, certificates.md, bgp.md]
       - Protect a database: [databases.md, failover.md, connecting.md, compare.md]
       - Protect files, and keep backups: [replication.md, recovery.md, locked-copies.md]
       - machines.md
@@ -49,7 +51,7 @@ nav:
       - Terms and rules: [glossary.md, how-it-decides.md]
       - Settings and files: [config.md, operations.md]
       - For programs: [alarms.md, metrics.md, roles.md]
-      - Evidence: [known-issues.md, security.md, measurements.md, sizes.md]
+      - Evidence: [known-issues.md, security.md, other-tools.md, measurements.md, sizes.md]
       - For contributors: [code.md, lab.md, shop.md]
   - Details of the guides:
       - Run a cluster: [reference/doctor.md, reference/cluster.md, reference/sandbox.md]

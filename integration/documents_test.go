@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 var (
@@ -102,5 +104,20 @@ func TestDocumentsAreInTheirIndex(t *testing.T) {
 				t.Errorf("%s has no link to %s", index, name)
 			}
 		}
+	}
+}
+
+// TestFrontPageIsShort also finds commands outside the sections that TestFrontPage and TestTour run.
+func TestFrontPageIsShort(t *testing.T) {
+	const maxWords = 900
+	page := sources(t)["README.md"]
+	if words := len(strings.Fields(page)); words > maxWords {
+		t.Errorf("README.md has %d words, expected at most %d", words, maxWords)
+	}
+	for _, tested := range []string{"Three name servers that fail over", "Lose a site in the demo"} {
+		page = strings.Replace(page, testkit.Section(page, tested), "", 1)
+	}
+	if blocks := codeFence.FindAllString(page, -1); len(blocks) != 1 || !strings.Contains(blocks[0], "make test") {
+		t.Errorf("found the untested blocks %q, expected only that with make run and make test", blocks)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestRunbooks runs every command of docs/runbooks on a demo and compares what it
+// TestRunbooks runs every command of docs/runbooks and docs/overrides.md on a demo and compares what it
 // prints with what stands there, by the rules that the README beside them tells.
 func TestRunbooks(t *testing.T) {
 	tier.System(t)
@@ -29,6 +29,7 @@ func TestRunbooks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	files = append(files, "../../docs/overrides.md")
 	ran := 0
 	for _, f := range files {
 		text, err := os.ReadFile(f)

@@ -130,28 +130,44 @@ func withoutVolatile(text string) string {
 	return strings.TrimSpace(text) + "\n"
 }
 
-// TestTour pastes the tour of the README: each command runs once, without a pause, and prints all that is shown.
-func TestTour(t *testing.T) {
-	tier.System(t, tier.Alone)
-	t.Parallel()
-	text, err := os.ReadFile("../../README.md")
+// tourSteps returns the commands of the tour, which begins in the README.
+func tourSteps(t *testing.T) (steps []runbookStep) {
+	t.Helper()
+	start := testkit.Section(readPage(t, "README.md"), "Lose a site in the demo")
+	for _, page := range []string{start, readPage(t, "docs/tour.md")} {
+		found, err := readRunbook(page)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("found %d commands: %v", len(found), err)
+		}
+		steps = append(steps, found...)
+	}
+	return steps
+}
+
+func readPage(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(testkit.Path(t, name))
 	if err != nil {
 		t.Fatal(err)
 	}
-	steps, err := readRunbook(string(text))
-	if err != nil || len(steps) == 0 {
-		t.Fatalf("found %d commands: %v", len(steps), err)
-	}
+	return string(text)
+}
+
+// TestTour pastes the tour: each command runs once, without a pause, and prints all that is shown.
+func TestTour(t *testing.T) {
+	tier.System(t, tier.Alone)
+	t.Parallel()
+	steps := tourSteps(t)
 	v := newVisitor(t)
 	v.start("pharos")
 	var printed string
 	for _, s := range steps {
 		if hides := regexp.MustCompile(`sleep|\.\.\.|…`); hides.MatchString(s.command + s.want) {
-			t.Errorf("line %d waits, or hides output", s.line)
+			t.Errorf("%s: it waits, or hides output", s.command)
 		}
 		printed = v.run(restoreTime.ReplaceAllLiteralString(s.command, restoreTime.FindString(printed)))
 		if got, want := withoutVolatile(printed), withoutVolatile(s.want); !loosely(want).MatchString(got) {
-			t.Errorf("line %d: found\n%sexpected\n%s", s.line, got, want)
+			t.Errorf("%s: found\n%sexpected\n%s", s.command, got, want)
 		}
 	}
 	v.end(syscall.SIGKILL)

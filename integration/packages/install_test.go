@@ -60,8 +60,7 @@ type step struct {
 func installSteps(t *testing.T, title string) (steps []step) {
 	t.Helper()
 	page := shell(t, testkit.Path(t, "docs"), "cat install.md")
-	_, section, _ := strings.Cut(page, "\n## "+title+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	section := testkit.Section(page, title)
 	if lines := strings.Count(strings.TrimSpace(section), "\n") + 1; lines > 15 && !strings.Contains(title, "cluster") {
 		t.Errorf("%s has %d lines, expected at most 15", title, lines)
 	}

@@ -28,3 +28,10 @@ func Shows(output, expected string) error {
 	}
 	return nil
 }
+
+// Section returns the part of a page below a heading of the second level, or "" if the page has no such heading.
+func Section(page, title string) string {
+	_, section, _ := strings.Cut(page, "\n## "+title+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
+}

@@ -19,9 +19,10 @@ func TestExamples(t *testing.T) {
 		t.Fatalf("examples: %v, %v", paths, err)
 	}
 	const wiki = "../../examples/wiki/pharos/pharos.yaml"
+	const traffic = "../../examples/traffic/pharos.yaml"
 	for _, path := range append(paths, wiki) {
 		options := Options{Getenv: noEnv}
-		if path == wiki { // the role names the node
+		if path == wiki || path == traffic { // their nodes are named like the hosts
 			options.Node = "city-a"
 		}
 		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
