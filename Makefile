@@ -16,7 +16,7 @@ unexport ONLY
 # Not go run: it would not pass the signal on when make is stopped.
 RUNNER := go build -ldflags=-w -o bin/runner ./integration/runner && exec bin/runner -only "$$PATTERN" -seed $(or $(SEED),$(PHAROS_SEED),0)
 
-.PHONY: help run build quick test check smoke race test-system test-all soak soak-status bench lab shop packages test-packages docs audit clean peers
+.PHONY: help run build quick test check smoke race test-system test-all soak soak-status bench lab shop packages test-packages docs pictures audit clean peers
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F '|' '{ printf "make %-14s %s\n", $$1, $$2 }'
@@ -78,6 +78,10 @@ test-packages: packages peers ## install, upgrade and remove the packages in a f
 
 docs: ## the documents as a site in .cache/site, with a check of all links; needs mkdocs and mkdocs-material
 	PYTHONDONTWRITEBYTECODE=1 mkdocs build --strict
+
+pictures: ## take the pictures of the documents from the demo; as root
+	$(MAKE) --no-print-directory soak ONLY='^integration/dashboard TestPictures$$'
+	cp integration/dashboard/screenshots/documents/*.png docs/images/
 
 # -version prints the date of the database only if it can be read.
 VULNCHECK := go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -db $(VULNDB)

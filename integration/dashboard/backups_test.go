@@ -52,7 +52,7 @@ func startWithBackups(t *testing.T) (*demo, *testkit.Node) {
 	return d, n
 }
 
-// TestBackups starts a drill, and undoes an attack with a restore. Its picture dataset-1280.png is in the documents.
+// TestBackups starts a drill, and undoes an attack with a restore.
 func TestBackups(t *testing.T) {
 	tier.System(t)
 	d, n := startWithBackups(t)

@@ -18,15 +18,23 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
-// TestPictures takes the pictures of the documents. To renew them, copy them from the folder screenshots to docs/images.
+// TestPictures takes the pictures of the documents. make pictures copies them to docs/images.
 func TestPictures(t *testing.T) {
 	tier.Soak(t, 2*time.Minute)
-	d, folder := startDemo(t, withDatabase), "screenshots"
+	d, folder := startDemo(t, withDatabase), "screenshots/documents"
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		t.Fatal(err)
 	}
+	d.pharos("demo", "orders") // it waits for the first backup
+	d.pharos("drill", "to-remote")
+	d.pharos("backup", "run", "shopdb")
 	b := d.open(d.dashboard("edge-r"))
-	b.do(chromedp.EmulateViewport(1440, 900))
+	b.do(chromedp.EmulateViewport(1280, 720), chromedp.Navigate(b.base+"/backups/shopdb"))
+	b.shows("#drills", "Last drill: passed")
+	b.do(chromedp.EmulateViewport(1280, eval[int64](b, "document.documentElement.scrollHeight")))
+	b.smallPicture(filepath.Join(folder, "dashboard-backups.png"))
+
+	b.do(chromedp.EmulateViewport(1440, 900), chromedp.Navigate(b.base+"/"))
 	for _, kind := range []string{"switchover", "failback"} { // they measure the RTO
 		d.until("a "+kind+" is possible", func() bool { return d.succeeds(kind, "to-remote", "--dry-run") })
 		d.pharos(kind, "to-remote", "--reason", "yearly drill")
