@@ -97,6 +97,7 @@ var mayImport = map[string][]string{
 	"integration/checks":    {},
 	"integration/recovery":  {},
 	"integration/stories":   {},
+	"integration/screens":   {},
 
 	"integration/databases": {},
 
@@ -157,6 +158,7 @@ var testsMayImport = map[string][]string{
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
 	"integration/checks":    {"integration/lab/host"},
+	"integration/screens":   {"integration/lab/host", "integration/situations"},
 	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
 
 	"integration/machines": {"machine", "machine/nbd", "replication", "replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},
