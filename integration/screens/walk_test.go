@@ -52,6 +52,7 @@ city-a: override clear --service shop`,
 
 	"override-to-a-dead-endpoint": `
 demo fail city-b
+demo fail remote
 city-a: override set www.shop.example --site city-b --reason "…"`,
 
 	"drain-outlasts-a-failover": `
@@ -123,7 +124,7 @@ func (w *walk) give(c command) error {
 }
 
 // Exit codes of pharos.
-const usageError, partiallyApplied = 2, 3
+const failed, usageError, partiallyApplied = 1, 2, 3
 
 // exitCode returns the exit code of a program that has failed with an error, or else 0.
 func exitCode(err error) int {
@@ -145,8 +146,8 @@ func (w *walk) step(text string) (err error) {
 	case strings.HasPrefix(text, "demo "):
 		w.world.apply(strings.TrimPrefix(text, "demo "))
 		// It also fails if the customer's orders still fail, which many steps cause.
-		if out, failed := w.shell("pharos " + text); failed != nil && !strings.Contains(out, "gave up waiting") {
-			w.t.Fatal(failed)
+		if out, err := w.shell("pharos " + text); err != nil && !strings.Contains(out, "gave up waiting") {
+			w.t.Fatal(err)
 		}
 	case line == "follow":
 		text = w.follow(w.view(site))
@@ -253,7 +254,7 @@ func kindOf(v view, violation string) string {
 }
 
 // onlyReads matches the commands that change nothing.
-var onlyReads = regexp.MustCompile(`^(\S+ )?(status|list|report|explain|doctor|links|check)\b|^databases( shopdb)?$`)
+var onlyReads = regexp.MustCompile(`^(\S+ )?(status|list|report|explain|doctor|links|check)\b|^databases( shopdb)?$| --dry-run`)
 
 // changes returns the commands that change something.
 func changes(all []command) []command {
@@ -267,8 +268,12 @@ func (w *walk) rejected(suggestions []command) (found []string) {
 		if !onlyReads.MatchString(c.line) {
 			tried.line += " --dry-run"
 		}
-		// A command without a dry run is tried only if the walk follows it.
-		if err := w.give(tried); err != nil && !strings.Contains(err.Error(), "unknown flag: --dry-run") {
+		err := w.give(tried)
+		switch {
+		case err == nil:
+		case strings.Contains(err.Error(), "unknown flag: --dry-run"): // it is tried only if the walk follows it
+		case strings.Contains(c.line, "--dry-run") && exitCode(err) == failed: // the screen suggests it to show the obstacles
+		default:
 			found = append(found, fmt.Sprintf("its suggestion fails: pharos %s\n%v", c.line, err))
 		}
 	}
