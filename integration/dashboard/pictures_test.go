@@ -31,6 +31,7 @@ func TestPictures(t *testing.T) {
 	b := d.open(d.dashboard("edge-r"))
 	b.do(chromedp.EmulateViewport(1280, 720), chromedp.Navigate(b.base+"/backups/shopdb"))
 	b.shows("#drills", "Last drill: passed")
+	b.shows("#points tbody tr:nth-child(2)", "Restore")
 	b.do(chromedp.EmulateViewport(1280, eval[int64](b, "document.documentElement.scrollHeight")))
 	b.smallPicture(filepath.Join(folder, "dashboard-backups.png"))
 
@@ -59,7 +60,7 @@ func TestPictures(t *testing.T) {
 	b.do(chromedp.Click(chromedp.CSS("#dialog .close")))
 	b.shows("#runs", "Waits for a confirmation")
 	b.do(chromedp.EmulateViewport(900, 900))
-	b.do(chromedp.EmulateViewport(900, eval[int64](b, "runs.offsetHeight")+24))
+	b.do(chromedp.EmulateViewport(900, eval[int64](b, "runs.offsetHeight")+12))
 	eval[bool](b, "runs.scrollIntoView({block: 'center'}), true")
 	b.smallPicture(filepath.Join(folder, "dashboard-run.png"))
 }
