@@ -20,8 +20,8 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestRunbooks runs every command of docs/runbooks and docs/overrides.md on a demo and compares what it
-// prints with what stands there, by the rules that the README beside them tells.
+// TestRunbooks runs each command of the runbooks and of docs/overrides.md on a demo. It compares
+// the output with that on the page, by the rules in docs/runbooks/README.md.
 func TestRunbooks(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
