@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
@@ -24,12 +26,13 @@ func (a *app) dataFolder() (path string, explicit bool) {
 }
 
 // nodeFolder returns the data folder of the selected node. The folder of a demo has one subfolder
-// per node.
+// per node; without --node, the first node that runs is selected.
 func (a *app) nodeFolder() (string, error) {
 	dir, _ := a.dataFolder()
 	if a.node == "" {
 		if nodes := nodesIn(dir); len(nodes) > 0 && !exists(api.SocketPath(dir)) {
-			return filepath.Join(dir, nodes[0]), nil
+			runs := func(name string) bool { return listens(api.SocketPath(filepath.Join(dir, name))) }
+			return filepath.Join(dir, nodes[max(0, slices.IndexFunc(nodes, runs))]), nil
 		}
 		return dir, nil
 	}
@@ -71,6 +74,15 @@ func nodesIn(dir string) []string {
 		}
 	}
 	return nodes
+}
+
+// listens reports whether a process accepts connections on a socket. A killed node leaves its socket behind.
+func listens(socket string) bool {
+	conn, err := net.DialTimeout("unix", socket, time.Second)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }
 
 func exists(path string) bool {
