@@ -30,24 +30,33 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 		switch {
 		case lasts && !p.Up:
 			add(policy.AlarmStatus{
-				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since,
-				Title: "the BGP session with " + peer + " is down", Detail: p.LastError,
-				DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
+				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since, DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
+				Fault: policy.Fault{
+					Title:  "the BGP session with " + peer + " is down",
+					Reason: p.LastError,
+				},
 			})
 		case lasts && p.BFD != "" && p.BFD != "up" && p.BFDError == "":
 			add(policy.AlarmStatus{
-				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since, Title: "no BFD with " + peer, Separator: ", ",
-				Detail: "so that it notices a dead node only after the hold time: " +
-					"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
+				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
+				Fault: policy.Fault{
+					Title:  "no BFD with " + peer,
+					Effect: "the router notices a dead node only after the hold time",
+				},
+				Remedy: "check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 			})
 		}
 		if lasts && p.BFDError != "" { // also without a session: some routers require BFD first
-			add(policy.AlarmStatus{Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since, Title: "no BFD with " + peer, Detail: p.BFDError})
+			add(policy.AlarmStatus{
+				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
+				Fault: policy.Fault{Title: "no BFD with " + peer, Reason: p.BFDError},
+			})
 		}
 		if p.RoutesReceived > maxReceived {
 			add(policy.AlarmStatus{
-				Code: policy.AlarmTooManyRoutes, Cause: "bgp-routes/" + peer, Detail: "configure it to send none",
-				Title: fmt.Sprintf("the router %s sends %d routes, which take memory", peer, p.RoutesReceived),
+				Code: policy.AlarmTooManyRoutes, Cause: "bgp-routes/" + peer,
+				Fault:  policy.Fault{Title: fmt.Sprintf("the router %s sends %d routes, which take memory", peer, p.RoutesReceived)},
+				Remedy: "configure it to send none",
 			})
 		}
 	}
@@ -57,12 +66,15 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 		case v.Error != "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmVIPNotAnnounced, Cause: "vip/" + vip, Since: v.Since,
-				Title: "the VIP " + vip + " is not announced", Detail: v.Error,
+				Fault: policy.Fault{Title: "the VIP " + vip + " is not announced", Reason: v.Error},
 			})
 		case v.State == policy.RouteLowPreference && !v.Leaving && reasons[v.Address] != "":
 			add(policy.AlarmStatus{
-				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since,
-				Title: "the VIP " + vip + " has low preference here", Detail: reasons[v.Address], DependsOn: []policy.SiteID{sites.Own},
+				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since, DependsOn: []policy.SiteID{sites.Own},
+				Fault: policy.Fault{
+					Title:  "the VIP " + vip + " has low preference here",
+					Reason: reasons[v.Address],
+				},
 			})
 		}
 	}

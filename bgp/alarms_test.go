@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func TestAlarms(t *testing.T) {
@@ -33,7 +34,7 @@ func TestAlarms(t *testing.T) {
 		{
 			name: "BFD is down, and too many routes", peer: PeerStatus{Up: true, Since: old, BFD: "down", RoutesReceived: maxReceived + 1},
 			want: []string{
-				"bgp-bfd-down bfd/10.1.0.1 no BFD with 10.1.0.1, so that it notices a dead node only after the hold time: " +
+				"bgp-bfd-down bfd/10.1.0.1 no BFD with 10.1.0.1: the router notices a dead node only after the hold time: " +
 					"check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 				"bgp-too-many-routes bgp-routes/10.1.0.1 the router 10.1.0.1 sends 10001 routes, which take memory: configure it to send none",
 			},
@@ -50,7 +51,7 @@ func TestAlarms(t *testing.T) {
 		tc.peer.Address, tc.vip.Address = router, vip
 		var got []string
 		for _, a := range Alarms(Status{Peers: []PeerStatus{tc.peer}, VIPs: []VIPStatus{tc.vip}}, map[netip.Addr]string{vip: tc.reason}, Sites{}, now) {
-			got = append(got, string(a.Code)+" "+a.Cause+" "+a.Headline())
+			got = append(got, string(a.Code)+" "+a.Cause+" "+words.Clauses(": ", a.Headline(), a.Remedy))
 		}
 		if diff := cmp.Diff(tc.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tc.name, diff)

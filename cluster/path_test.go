@@ -148,7 +148,7 @@ func TestBrokenPathsBetweenTwoSitesAreOneAlarm(t *testing.T) {
 	}
 	var got []string
 	for _, a := range g.Alarms() {
-		got = append(got, a.Cause+": "+a.Title+": "+a.Detail)
+		got = append(got, a.Cause+": "+a.Title+": "+a.Reason)
 	}
 	want := []string{
 		"gossip/a/b: gossip between a and b is partly blocked: TCP from a1 to b1 fails, although UDP passes",

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Config holds the settings of a replica. Cluster, Self, Key and Members are required.
@@ -158,7 +159,7 @@ type Note struct {
 }
 
 // Text returns the title and the detail as one line.
-func (n Note) Text() string { return policy.Headline(n.Title, "", n.Detail) }
+func (n Note) Text() string { return words.Clauses(": ", n.Title, n.Detail) }
 
 const maxSkew = time.Minute
 

@@ -50,7 +50,7 @@ func checkAdmin(ctx context.Context, d Config, m Member) ([]words.Obstacle, erro
 	if err == nil && d.Failover != nil && slices.Contains(d.Failover.Pair[:], m.Site) {
 		var pair PairState
 		pair, err = c.Pair(ctx)
-		list = append(list, words.Each(pair.Obstacles, words.ParseObstacle)...)
+		list = append(list, pair.Obstacles...)
 	}
 	return distinct(list), err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Each voter checks each member of a pair five times a second. Reading all of its state costs the server
@@ -24,7 +26,7 @@ type lastCheck struct {
 	pair      PairState // without the obstacles of the review
 	condition Condition
 	reviewed  time.Time
-	obstacles []string // of that review
+	obstacles []words.Obstacle // of that review
 }
 
 // rests reports whether only a change of the pulse can change the state. A server that waits for anything does not rest.

@@ -1,7 +1,6 @@
 package database
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -276,7 +275,9 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 	received := positions["applied"] // Gtid_IO_Pos is empty until the replica has connected
 	for _, r := range sources {
 		received += "," + r["Gtid_IO_Pos"]
-		state.Stopped = cmp.Or(state.Stopped, stoppedReplication(r))
+		if state.Stopped == "" {
+			state.Stopped, state.StoppedError = stoppedReplication(r)
+		}
 		state.Broken = state.Broken || r["Slave_SQL_Running"] != "Yes" && r["Last_SQL_Error"] != ""
 	}
 	state.Received, err = parseGTIDs(received)
@@ -284,20 +285,18 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 }
 
 // stoppedReplication returns the reason why a replica does not receive or apply changes, or "".
-func stoppedReplication(r row) string {
+func stoppedReplication(r row) (reason, serverError string) {
 	switch {
 	case r["Using_Gtid"] == "No":
-		return "replication does not use GTIDs: run CHANGE MASTER TO master_use_gtid = slave_pos"
+		return "replication does not use GTIDs: run CHANGE MASTER TO master_use_gtid = slave_pos", ""
 	case r["Slave_SQL_Running"] != "Yes" && r["Last_SQL_Error"] != "":
-		return "replication is broken: " + r["Last_SQL_Error"]
+		return "replication is broken", r["Last_SQL_Error"]
 	case r["Slave_SQL_Running"] != "Yes":
-		return "the SQL thread is stopped"
-	case r["Slave_IO_Running"] != "Yes" && r["Last_IO_Error"] != "":
-		return "not connected to a primary: " + r["Last_IO_Error"]
+		return "the SQL thread is stopped", ""
 	case r["Slave_IO_Running"] != "Yes":
-		return "not connected to a primary"
+		return notConnected, r["Last_IO_Error"]
 	}
-	return ""
+	return "", ""
 }
 
 func observeMariaDB(ctx context.Context, s session) (Observed, error) {

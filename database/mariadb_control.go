@@ -196,8 +196,10 @@ func (c mariaControl) follow(ctx context.Context, primary string) error {
 	if err != nil {
 		return err
 	}
-	if mariaPrimary(sources) == primary && stoppedReplication(sources[0]) == "" {
-		return nil
+	if mariaPrimary(sources) == primary {
+		if stopped, _ := stoppedReplication(sources[0]); stopped == "" {
+			return nil
+		}
 	}
 	host, port, err := net.SplitHostPort(primary)
 	if err != nil {
@@ -376,7 +378,7 @@ func (c mariaControl) protect(ctx context.Context, replicas []State) error {
 
 // needsRebuild relies on the primary's answer to the replica, which is part of the reason why that has stopped.
 func (c mariaControl) needsRebuild(_ context.Context, replica State) (bool, error) {
-	return strings.Contains(replica.Stopped, "error 1236"), nil // ER_MASTER_FATAL_ERROR_READING_BINLOG
+	return strings.Contains(replica.StoppedError, "error 1236"), nil // ER_MASTER_FATAL_ERROR_READING_BINLOG
 }
 
 // withoutPassword removes the text of an error that quotes a part of the statement, such as a syntax error or a

@@ -31,8 +31,9 @@ FROM (SELECT variable_name AS name, variable_value = 'ON' AS active, cast(IF(var
 // statement that no application needs counts these, and mariaPairStatus subtracts them.
 const mariaStartApplying = "BEGIN NOT ATOMIC START SLAVE SQL_THREAD; SHOW CONTRIBUTORS; END"
 
-const mariaLossy = "commits do not wait until a replica has them and both logs are on disk, because semi-synchronous replication has timed out, " +
-	"or rpl_semi_sync_master_wait_point, rpl_semi_sync_master_wait_no_slave, sync_binlog or innodb_flush_log_at_trx_commit was changed: run CALL pharos.keep_role('primary')"
+var mariaLossy = words.NewObstacle("commits do not wait until a replica has them and both logs are on disk, because semi-synchronous replication has timed out, "+
+	"or rpl_semi_sync_master_wait_point, rpl_semi_sync_master_wait_no_slave, sync_binlog or innodb_flush_log_at_trx_commit was changed",
+	"run CALL pharos.keep_role('primary')")
 
 // mariaPulse leaves out the status variables: for any of them, the server adds up those of all sessions.
 const mariaPulse = `
@@ -104,7 +105,7 @@ BEGIN NOT ATOMIC
 END`
 
 // pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
-func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []string, err error) {
+func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []words.Obstacle, err error) {
 	status, replica, obstacles, err := c.pairStatus(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -113,17 +114,17 @@ func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles [
 	return status, append(reviewed, obstacles...), err
 }
 
-func (c mariaControl) reviewPair(ctx context.Context, replica bool) ([]string, error) {
+func (c mariaControl) reviewPair(ctx context.Context, replica bool) ([]words.Obstacle, error) {
 	list, err := c.privileges(ctx, replica)
 	if err != nil {
 		return nil, err
 	}
 	gaps, err := c.listed(ctx, "pair_gaps", "the routines for a pair are missing")
-	return words.Each(append(list, gaps...), words.Obstacle.String), err
+	return append(list, gaps...), err
 }
 
 // pairStatus returns the result of mariaPairStatus, and the obstacles in the replication of the server.
-func (c mariaControl) pairStatus(ctx context.Context) (status row, replica bool, obstacles []string, err error) {
+func (c mariaControl) pairStatus(ctx context.Context) (status row, replica bool, obstacles []words.Obstacle, err error) {
 	if status, err = one(c.query(ctx, mariaPairStatus)); err != nil {
 		return nil, false, nil, err
 	}
@@ -142,7 +143,7 @@ func (c mariaControl) pairStatus(ctx context.Context) (status row, replica bool,
 		list = append(list, words.NewObstacle(n+" replicas can confirm commits, so that a former primary would not be fenced",
 			"on each replica outside the pair, remove rpl_semi_sync_slave_enabled from the configuration, and run SET GLOBAL rpl_semi_sync_slave_enabled = 0; STOP SLAVE IO_THREAD; START SLAVE IO_THREAD"))
 	}
-	return status, len(sources) > 0, words.Each(list, words.Obstacle.String), nil
+	return status, len(sources) > 0, list, nil
 }
 
 // waitFor can't name the replica: MariaDB accepts the confirmation of any.

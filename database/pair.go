@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // PairState is the state of a server as a member of a pair, in which each waits for the other.
@@ -32,7 +34,7 @@ type PairState struct {
 	// Own changes with each transaction that the server writes itself. It is "" if the engine has no WritableReplicas.
 	Own string
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
-	Obstacles []string
+	Obstacles []words.Obstacle
 }
 
 // Reaches describes the effect of a primary that went back, and is at written now, on a replica that has applied more.
@@ -53,7 +55,7 @@ type pairController interface {
 	pulse(ctx context.Context, role Role) (pulse, error)
 	pair(ctx context.Context) (PairState, error)
 	// reviewPair returns the obstacles that pair leaves out, because they are slow to find.
-	reviewPair(ctx context.Context, replica bool) ([]string, error)
+	reviewPair(ctx context.Context, replica bool) ([]words.Obstacle, error)
 	waitFor(ctx context.Context, replica State) error
 	prepareReplica(ctx context.Context, primary string) (started string, err error)
 	stopWaiting(ctx context.Context) error
@@ -113,11 +115,11 @@ func (c *Control) Flush(ctx context.Context) error {
 }
 
 // refusal returns the error of a change that obstacles prevent, or err, or nil.
-func refusal(obstacles []string, err error) error {
+func refusal(obstacles []words.Obstacle, err error) error {
 	if err != nil || len(obstacles) == 0 {
 		return err
 	}
-	return &Error{StatementFailed, errors.New(strings.Join(obstacles, "; "))}
+	return &Error{StatementFailed, errors.New(strings.Join(words.Each(obstacles, words.Obstacle.String), "; "))}
 }
 
 // effectTimeout is the time in which a server usually carries out a signal.

@@ -97,7 +97,8 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 	}
 	obstacles := nameObstacles(ownName(r))
 	if namesSeveral(r["names"]) {
-		obstacles = append(obstacles, fmt.Sprintf("synchronous_standby_names is '%s', so that other replicas can confirm commits: name only the other member of the pair", r["names"]))
+		cause := fmt.Sprintf("synchronous_standby_names is '%s', so that other replicas can confirm commits", r["names"])
+		obstacles = append(obstacles, words.NewObstacle(cause, "name only the other member of the pair"))
 	}
 	waiting, err1 := strconv.Atoi(r["waiting"])
 	timeline, err2 := strconv.ParseUint(r["timeline"], 10, 32)
@@ -110,7 +111,7 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 }
 
 // pairSettings returns the result of pgPair, and the obstacles that WaitFor can't remove.
-func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []string, err error) {
+func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []words.Obstacle, err error) {
 	if settings, err = one(c.query(ctx, pgPair)); err != nil {
 		return nil, nil, err
 	}
@@ -118,18 +119,18 @@ func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []
 	return settings, append(obstacles, nameObstacles(ownName(settings))...), err
 }
 
-func (c pgControl) reviewPair(ctx context.Context, _ bool) ([]string, error) {
+func (c pgControl) reviewPair(ctx context.Context, _ bool) ([]words.Obstacle, error) {
 	rows, err := c.query(ctx, pgPairObstacles)
-	return words.Each(rows, func(r row) string { return r["cause"] + ": " + r["next"] }), err
+	return words.Each(rows, func(r row) words.Obstacle { return words.NewObstacle(r["cause"], r["next"]) }), err
 }
 
 // nameObstacles returns the reason why a primary can't wait for the replica with a name, nil if it can.
-func nameObstacles(name string) []string {
+func nameObstacles(name string) []words.Obstacle {
 	switch {
 	case defaultName.MatchString(name):
-		return []string{fmt.Sprintf("this server has the default name '%s' as a replica, so that another replica could confirm commits for it: %s", name, pgRename)}
+		return []words.Obstacle{words.NewObstacle(fmt.Sprintf("this server has the default name '%s' as a replica, so that another replica could confirm commits for it", name), pgRename)}
 	case !keptName.MatchString(name):
-		return []string{fmt.Sprintf("this server has the name '%s' as a replica, and a primary only recognizes names of up to 63 ASCII characters: %s", name, pgRename)}
+		return []words.Obstacle{words.NewObstacle(fmt.Sprintf("this server has the name '%s' as a replica, and a primary only recognizes names of up to 63 ASCII characters", name), pgRename)}
 	}
 	return nil
 }

@@ -183,7 +183,7 @@ WHERE current_setting('listen_addresses') IN ('', 'localhost', '127.0.0.1')`))
 	}
 	if d.Failover != nil {
 		pair, err := pgControl{session: s}.pair(ctx)
-		add(words.Each(pair.Obstacles, words.ParseObstacle), err)
+		add(pair.Obstacles, err)
 	}
 	if slices.Contains(purposes, Backup) {
 		add(backupSettingsPostgreSQL(ctx, s))

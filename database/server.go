@@ -108,6 +108,8 @@ type State struct {
 	Confirms bool
 	// Stopped is the reason why a replica does not receive or apply changes; empty if it does both.
 	Stopped string
+	// StoppedError is the message of the server about that; empty if it has none.
+	StoppedError string
 	// Broken reports that a replica has stopped at a transaction that it can't apply.
 	Broken bool
 
@@ -327,3 +329,6 @@ func one(rows []row, err error) (row, error) {
 	}
 	return rows[0], nil
 }
+
+// Stop returns the reason why a replica does not receive or apply changes, with the server's message.
+func (s State) Stop() words.Message { return words.Message{Text: s.Stopped, Error: s.StoppedError} }

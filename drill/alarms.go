@@ -65,23 +65,33 @@ func (m *Manager) Alarms(ctx context.Context, gone func(policy.NodeID) (time.Tim
 }
 
 func alarms(plans []Status, drills []plan.Run, gone func(policy.NodeID) (time.Time, bool), now time.Time) (list []policy.AlarmStatus) {
-	add := func(code policy.AlarmCode, cause string, since time.Time, title, detail, command string) {
+	add := func(code policy.AlarmCode, cause string, since time.Time, fault policy.Fault, command string) {
 		list = append(list, policy.AlarmStatus{
-			Code: code, Severity: policy.Warning, Cause: "drill/" + cause, Shared: true, Since: since, Title: title, Detail: detail, Command: command,
+			Code: code, Severity: policy.Warning, Cause: "drill/" + cause, Shared: true, Since: since, Fault: fault, Command: command,
 		})
 	}
 	for _, p := range plans {
 		switch last := plan.LastDrill(drills, p.Plan); {
 		case last == nil:
 		case !last.Passed():
-			add(policy.AlarmDrillFailed, p.Plan, last.Drill.Decided, "the last drill of plan "+p.Plan+" has failed", last.Problem, "pharos plan report "+last.ID)
+			fault := policy.Fault{Title: "the last drill of plan " + p.Plan + " has failed", Error: last.Problem}
+			if i := slices.IndexFunc(last.Steps, func(s plan.StepRecord) bool { return s.Result == "failed" }); i >= 0 {
+				fault.Reason = fmt.Sprintf("its step %s has failed", last.Steps[i].Step)
+			}
+			add(policy.AlarmDrillFailed, p.Plan, last.Drill.Decided, fault, "pharos plan report "+last.ID)
 		case p.RTO > 0 && last.Drill.Recovery > p.RTO:
-			detail := fmt.Sprintf("the recovery took %s, and the goal is %s", words.Lag(last.Drill.Recovery), words.Exact(p.RTO))
-			add(policy.AlarmDrillSlow, p.Plan, last.Drill.Decided, "the last drill of plan "+p.Plan+" has missed its RTO", detail, "pharos plan report "+last.ID)
+			fault := policy.Fault{
+				Title:  "the last drill of plan " + p.Plan + " has missed its RTO",
+				Reason: fmt.Sprintf("the recovery took %s, and the goal is %s", words.Lag(last.Drill.Recovery), words.Exact(p.RTO)),
+			}
+			add(policy.AlarmDrillSlow, p.Plan, last.Drill.Decided, fault, "pharos plan report "+last.ID)
 		}
 		if !p.Overdue.IsZero() {
-			detail := fmt.Sprintf("it was due on %s at %s", p.Node, p.Overdue.UTC().Format("2006-01-02 15:04 MST"))
-			add(policy.AlarmDrillOverdue, p.Plan+"/overdue", p.Overdue, "the drill of plan "+p.Plan+" is overdue", detail, "pharos drill "+p.Plan)
+			fault := policy.Fault{
+				Title:  "the drill of plan " + p.Plan + " is overdue",
+				Reason: fmt.Sprintf("it was due on %s at %s", p.Node, p.Overdue.UTC().Format("2006-01-02 15:04 MST")),
+			}
+			add(policy.AlarmDrillOverdue, p.Plan+"/overdue", p.Overdue, fault, "pharos drill "+p.Plan)
 		}
 	}
 	for _, r := range drills {
@@ -89,12 +99,14 @@ func alarms(plans []Status, drills []plan.Run, gone func(policy.NodeID) (time.Ti
 			continue
 		}
 		s := lastStep(r)
-		since, detail, stuck := s.Started, s.Evidence, s.Step == plan.StepClean
+		since, stuck := s.Started, s.Step == plan.StepClean
+		fault := policy.Fault{Title: fmt.Sprintf("drill %s is not removed from %s", r.ID, r.Owner), Error: s.Evidence}
 		if from, away := gone(r.Owner); away && !stuck {
-			since, detail, stuck = cmp.Or(from, s.Started), "the node is unreachable, and has restored data in "+Folder(r), true
+			since, stuck = cmp.Or(from, s.Started), true
+			fault.Reason, fault.Error = "the node is unreachable, and has restored data in "+Folder(r), ""
 		}
 		if stuck && now.Sub(since) > cleanAlarmDelay {
-			add(policy.AlarmDrillLeft, r.Plan+"/"+r.ID, since, fmt.Sprintf("drill %s is not removed from %s", r.ID, r.Owner), detail, "pharos plan status "+r.ID)
+			add(policy.AlarmDrillLeft, r.Plan+"/"+r.ID, since, fault, "pharos plan status "+r.ID)
 		}
 	}
 	return list

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // TestObstaclesGiveNoDataUp checks the commands in the obstacles of runs whose source may still work.
@@ -30,9 +31,12 @@ func TestObstaclesGiveNoDataUp(t *testing.T) {
 				time.Sleep(voteExpiry + time.Minute)
 				f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: tt.kind})
 			})
-			if text := strings.Join(f.Obstacles, "\n"); startsRescue.MatchString(text) || !strings.Contains(text, tt.want) {
+			if text := strings.Join(lines(f.Obstacles), "\n"); startsRescue.MatchString(text) || !strings.Contains(text, tt.want) {
 				t.Errorf("expected %q and no command that starts an unplanned run, found:\n%s", tt.want, text)
 			}
 		})
 	}
 }
+
+// lines returns each message as one line.
+func lines(list []words.Message) []string { return words.Each(list, words.Message.String) }

@@ -83,15 +83,16 @@ func (r *Run) groupIsReady(s Step, runs []Run) Condition {
 		if stored++; o.passed(StepCheck) {
 			checking = slices.DeleteFunc(checking, func(name string) bool { return name == o.Plan })
 		} else if o.State.Final() {
-			text := "another run of the group has ended in its step check: see pharos plan status " + r.Group.ID
-			return Condition{Text: text, Obstacles: []string{text}, futile: s != StepCheck}
+			c := failing(words.Message{Text: "another run of the group has ended in its step check", Remedy: "see pharos plan status " + r.Group.ID}, "")
+			c.Obstacles, c.futile = c.reasons, s != StepCheck
+			return c
 		}
 	}
 	switch {
 	case s == StepCheck || len(checking) == 0:
 		return Condition{Met: true}
 	case stored < len(r.Group.Plans):
-		return Condition{Text: "not all runs of the group have started: see pharos plan status " + r.Group.ID}
+		return failing(words.Message{Text: "not all runs of the group have started", Remedy: "see pharos plan status " + r.Group.ID}, "")
 	}
 	return Condition{Text: "waiting for the step check of " + NamePlans(checking), progressed: true}
 }
@@ -157,7 +158,7 @@ func (r *Run) awaitPlans(plans []string, runs []Run, state string, reached func(
 		case o == nil:
 			ended = append(ended, fmt.Sprintf("%s must have %s, but its run in %s has not started", name, state, r.Group.ID))
 		case o.State.Final() || !r.sameDirection(o):
-			ended = append(ended, fmt.Sprintf("%s must have %s, but its %s %s is %s", name, state, o.Kind, o.ID, o.State))
+			ended = append(ended, fmt.Sprintf("%s must have %s, but its %s %s is %s", name, state, o.Verb(), o.ID, o.State))
 			c.futile = r.Planned() && r.Promoting.IsZero()
 		default:
 			moving = append(moving, name)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -56,10 +55,16 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 	for _, p := range cfg.Plans {
 		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.planOf(run.Request)) })
 		if f := checks[p.Name]; len(f.Obstacles) > 0 && !busy {
+			first := f.Obstacles[0]
 			list = append(list, policy.AlarmStatus{
-				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing,
-				Title: fmt.Sprintf("a %s of plan %s would fail", f.Kind, p.Name), Detail: f.Obstacles[0],
-				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(), DependsOn: append(slices.Clone(p.From), p.To),
+				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing, DependsOn: append(slices.Clone(p.From), p.To),
+				Fault: policy.Fault{
+					Title:  fmt.Sprintf("a %s of plan %s would fail", f.Verb(), p.Name),
+					Reason: first.Text,
+					Error:  first.Error,
+					Detail: first.Remedy,
+				},
+				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
 			})
 		}
 	}
@@ -107,7 +112,7 @@ func (r *Run) blocksWrites(now time.Time) bool {
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
 func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
-	name, options := fmt.Sprintf("%s %s", r.Verb(), r.ID), r.optionsText()
+	name := fmt.Sprintf("%s %s", r.Verb(), r.ID)
 	if r.Planned() && r.blocksWrites(status.Now) { // also for the alarms that name a cause
 		a.Severity = policy.Critical
 	}
@@ -118,22 +123,29 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 	case r.Question != nil:
 		a.Code, a.Title = policy.AlarmRunWaiting, name+" waits for a confirmation"
 	case r.State == Paused:
-		a.Code, a.Title, a.Detail = policy.AlarmRunPaused, fmt.Sprintf("%s is paused in step %s", name, r.Step), r.Problem+options
+		a.Code, a.Fault = policy.AlarmRunPaused, r.fault(fmt.Sprintf("%s is paused in step %s", name, r.Step))
+		a.Detail = r.optionsText()
 	case abandoned(cfg, status, *r):
 		a.Code, a.Title = policy.AlarmRunAbandoned, fmt.Sprintf("%s stopped in step %s", name, r.Step)
-		a.Detail, a.Command = fmt.Sprintf("no node at %s can continue it. Continue it on this node", r.To), "pharos plan resume "+r.ID
+		a.Reason = fmt.Sprintf("no node at %s can continue it", r.To)
+		a.Remedy, a.Command = "continue it on this node", "pharos plan resume "+r.ID
 		if r.Permits(Command{Action: "abort"}) == nil {
-			a.Detail += ", or undo it: pharos plan abort " + r.ID
+			a.Remedy += ", or undo it: pharos plan abort " + r.ID
 		}
 		if at := cfg.sourceRollbackAt(*r, status, all); at.After(status.Now) && status.HasQuorum && cfg.standIn(status, r) != "" {
-			a.Detail += fmt.Sprintf(". Otherwise, a node at %s rolls it back at %s", words.Join(r.From, ", "), timeOfDay(at))
+			a.Remedy += fmt.Sprintf(". Otherwise, a node at %s rolls it back at %s", words.Join(r.From, ", "), timeOfDay(at))
 		}
 	case r.stuck(status.Now):
 		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
-		a.Detail = fmt.Sprintf("%s. Repair this, or complete the move: %s", r.record(r.Step).Evidence, r.withoutSource())
+		a.Error, a.Remedy = r.record(r.Step).Evidence, "repair the cause, or complete the move: "+r.withoutSource()
 	case r.blocksWrites(status.Now):
-		a.Code, a.Detail = policy.AlarmRunBlocksWrites, strings.TrimPrefix(r.Problem+options, ". ")
-		a.Title = fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step)
+		a.Code, a.Fault = policy.AlarmRunBlocksWrites, r.fault(fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step))
+		a.Detail = r.optionsText()
 	}
 	return a
+}
+
+// fault returns the problem of the run below a title.
+func (r *Run) fault(title string) policy.Fault {
+	return policy.Fault{Title: title, Reason: words.Briefs(r.Messages()), Error: words.Errors(r.Messages())}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func entry(t *testing.T, kind policy.Kind, value any) policy.Entry {
@@ -56,13 +57,13 @@ func TestAlarms(t *testing.T) {
 		},
 		{
 			name: "paused", entries: []policy.Entry{run(func(r *Run) { r.State, r.Problem = Paused, "orders at remote is behind" })},
-			text: "switchover p-1 is paused in step sync: orders at remote is behind. To check again, after a repair: pharos plan resume p-1. To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
+			text: "switchover p-1 is paused in step sync: orders at remote is behind; To check again, after a repair: pharos plan resume p-1. To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
 		},
 		{
 			name: "writes are blocked", entries: []policy.Entry{run(func(r *Run) {
 				r.Blocked, r.Problem, r.Steps = started, "orders at remote is unreachable", []StepRecord{{Step: StepSync, Started: started}}
 			})},
-			text: "switchover p-1 blocks writes since 09:59:00, and is in step sync: orders at remote is unreachable. To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
+			text: "switchover p-1 blocks writes since 09:59:00, and is in step sync: orders at remote is unreachable; To undo all steps: pharos plan abort p-1", command: "pharos plan status p-1",
 		},
 		{
 			name: "no owner", entries: []policy.Entry{run(func(*Run) {})}, lost: true,
@@ -73,7 +74,7 @@ func TestAlarms(t *testing.T) {
 			text: "can't be rolled back: the primary of orders is unreachable", command: "pharos plan status p-1",
 		},
 		{
-			name: "obstacle", check: Forecast{Request: Request{Kind: Switchover}, Obstacles: []string{"orders at remote is unreachable"}},
+			name: "obstacle", check: Forecast{Request: Request{Kind: Switchover}, Obstacles: []words.Message{{Text: "orders at remote is unreachable"}}},
 			text: "a switchover of plan p would fail: orders at remote is unreachable", command: "pharos switchover p --dry-run",
 		},
 		{
@@ -139,12 +140,12 @@ func TestPromoted(t *testing.T) {
 		primaries []string
 		want      string // part of the text; "" if there is none
 	}{
-		{"before the first run", "", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
-		{"after a failback", "city-a", nil, []string{"city-a", "remote"}, ". remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
-		{"after a switchover", "remote", nil, []string{"city-b", "remote"}, ". city-b was promoted outside a plan. To keep its data, and replace that of remote, run pharos failback p --unplanned --reason \"plan p\"."},
-		{"in the same metro", "city-a", nil, []string{"city-a", "city-b"}, ". city-b was promoted outside a plan. Stop this server"},
+		{"before the first run", "", nil, []string{"city-a", "remote"}, "the server at remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
+		{"after a failback", "city-a", nil, []string{"city-a", "remote"}, "the server at remote was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover p --reason \"plan p\"."},
+		{"after a switchover", "remote", nil, []string{"city-b", "remote"}, "the server at city-b was promoted outside a plan. To keep its data, and replace that of remote, run pharos failback p --unplanned --reason \"plan p\"."},
+		{"in the same metro", "city-a", nil, []string{"city-a", "city-b"}, "the server at city-b was promoted outside a plan. Stop this server"},
 		{"a former primary returns", "remote", []policy.SiteID{"city-a"}, []string{"city-a", "remote"}, ""},
-		{"a spare", "remote", []policy.SiteID{"city-a"}, []string{"remote", "city-c"}, ". city-c was promoted outside a plan. It has replica: false"},
+		{"a spare", "remote", []policy.SiteID{"city-a"}, []string{"remote", "city-c"}, "the server at city-c was promoted outside a plan. It has replica: false"},
 		{"unknown", "", nil, []string{"city-a", "city-b"}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -69,7 +69,7 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 		move += " No failure of the services is detected."
 	}
 	if asked.Method, asked.Group = move+words.Prefix(" ", q.Method), r.groupID(); r.Group == nil {
-		asked.Method = fmt.Sprintf("%s has requested: %s. %s", r.Author, r.command(), asked.Method)
+		asked.Method = fmt.Sprintf("%s has requested: %s. %s", r.Author, r.requested(), asked.Method)
 	}
 	return &asked
 }
@@ -187,7 +187,7 @@ func (r *Runner) approve(ctx context.Context, cfg Config, status policy.Status, 
 		return refuse(ErrInvalid, "the clock of node %s differs from the others: run the command on %s", cfg.Node, run.Owner)
 	}
 	if c.SkipApprovals {
-		if err := r.recordBypassOnce(ctx, c, fmt.Sprintf("%s %s", run.Kind, cmp.Or(run.groupID(), run.ID))); err != nil {
+		if err := r.recordBypassOnce(ctx, c, fmt.Sprintf("%s %s", run.Verb(), cmp.Or(run.groupID(), run.ID))); err != nil {
 			return err
 		}
 	}
@@ -198,7 +198,7 @@ func (r *Runner) approve(ctx context.Context, cfg Config, status policy.Status, 
 // approvalAlarm returns the alarm that calls the next operator.
 func (r *Run) approvalAlarm(a policy.AlarmStatus) policy.AlarmStatus {
 	a.Code, a.Title = policy.AlarmRunNeedsApproval, fmt.Sprintf("%s %s needs an approval", r.Verb(), r.ID)
-	a.Detail, a.Command = r.Question.Method+words.Prefix(" ", r.ApprovalText()), "pharos plan resume "+r.ID
+	a.Effect, a.Command = r.Question.Method+words.Prefix(" ", r.ApprovalText()), "pharos plan resume "+r.ID
 	a.Stage = len(r.Confirmed) + len(r.Approvals) // receivers are notified again
 	if !r.Planned() {
 		a.Severity = policy.Critical
@@ -237,8 +237,12 @@ func (r records) bypassAlarms(now time.Time) (list []policy.AlarmStatus) {
 		if now.Sub(b.At) < bypassAlarm {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmApprovalsBypassed, Severity: policy.Critical, Cause: "plan/bypass/" + b.entry.Key, Shared: true, Since: b.At,
-				Title: "an operator has used --break-glass approvals", Detail: fmt.Sprintf("%s, by %s%s", b.Subject, b.entry.Author, words.Prefix(": ", b.entry.Reason)),
-				Advice: "ask that operator, then acknowledge this alarm", Command: "pharos audit list",
+				Fault: policy.Fault{
+					Title:  "an operator has used --break-glass approvals",
+					Reason: fmt.Sprintf("%s, by %s%s", b.Subject, b.entry.Author, words.Prefix(": ", b.entry.Reason)),
+				},
+				Remedy:  "ask that operator, then acknowledge this alarm",
+				Command: "pharos audit list",
 			})
 		}
 	}

@@ -113,7 +113,7 @@ func TestOneUserCountsOnce(t *testing.T) {
 		}
 		d.waits(1)
 		a := d.alarm(policy.AlarmRunNeedsApproval)
-		if a.Command != "pharos plan resume "+d.id || a.Stage != 1 || !strings.Contains(a.Detail, "pharos switchover p") || !strings.Contains(a.Detail, "Confirmed by ann. 1 more operator") {
+		if a.Command != "pharos plan resume "+d.id || a.Stage != 1 || !strings.Contains(a.Explanation(), "pharos switchover p") || !strings.Contains(a.Explanation(), "Confirmed by ann. 1 more operator") {
 			t.Errorf("found the alarm %+v", a)
 		}
 		d.confirm("edge-b", "bob")
@@ -273,7 +273,7 @@ func TestBreakGlassOfApprovals(t *testing.T) {
 	withApprovals(t, func(d *desk) {
 		d.request(Request{Kind: Switchover, SkipApprovals: true})
 		d.ends(Done, "ann with --break-glass approvals")
-		if a := d.alarm(policy.AlarmApprovalsBypassed); !strings.Contains(a.Detail, d.id+", by ann") {
+		if a := d.alarm(policy.AlarmApprovalsBypassed); !strings.Contains(a.Explanation(), d.id+", by ann") {
 			t.Errorf("found the alarm %+v", a)
 		}
 		d.request(Request{Kind: Failback})
@@ -328,6 +328,19 @@ func TestEveryTimeOfARequestIsShownAndApproved(t *testing.T) {
 		reflect.ValueOf(&run.Request).Elem().FieldByIndex(field.Index).Set(reflect.ValueOf(time.Date(2026, 12, 17, 3, 12, 39, 0, time.UTC)))
 		if q := run.withTerms(&Question{}, Plan{Approvals: 2}, false); plain.answers(*q) || !strings.Contains(q.Method, "2026-12-17 03:12:39") {
 			t.Errorf("%s: found the question %q with the terms %+v", field.Name, q.Method, q.Terms)
+		}
+	}
+}
+
+// The command restore starts a run of the kind failover, for a dataset or for a plan.
+func TestSecondOperatorReadsOfARestore(t *testing.T) {
+	for _, q := range []Request{{Kind: Failover, Dataset: "uploads"}, {Kind: Failover, Plan: "rewind"}} {
+		q.Reason = "INC-7"
+		run := Run{ID: "rewind-1", Request: q, Author: "ann", From: []policy.SiteID{"city-a"}, To: "city-a"}
+		run.Question = run.withTerms(&Question{}, Plan{Approvals: 2}, true)
+		a := run.approvalAlarm(policy.AlarmStatus{})
+		if text := a.Headline(); strings.Contains(text, "failover") || !strings.Contains(text, "ann has requested: pharos restore ") {
+			t.Errorf("found %q", text)
 		}
 	}
 }

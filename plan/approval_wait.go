@@ -148,7 +148,8 @@ func (r records) endOfRequest(run Run, cfg Config, hasApprovals bool) (State, st
 }
 
 func (r *Runner) endRequest(ctx context.Context, run Run, state State, problem string) error {
-	run.State, run.Problem, run.Question, run.Ended = state, problem, nil, time.Now().UTC()
+	run.State, run.Question, run.Ended = state, nil, time.Now().UTC()
+	run.setProblem(words.Plain(problem))
 	return r.storeRequested(ctx, run)
 }
 
@@ -187,7 +188,7 @@ func (r *Runner) review(ctx context.Context, cfg Config, status policy.Status, r
 	}
 	run.State, run.LowTTL, run.Started = Requested, false, requested.Started
 	if len(c.Obstacles) > 0 {
-		run.Problem = c.Text
+		run.setProblem(c.messages()...)
 	}
 	if reflect.DeepEqual(run.Question, requested.Question) && run.Problem == requested.Problem {
 		return nil

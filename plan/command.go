@@ -24,10 +24,23 @@ func (q Request) invocation() string {
 	if q.Database != "" {
 		return fmt.Sprintf("pharos databases %s %s --to %s", q.Kind, q.Database, q.Site)
 	}
+	return q.planInvocation(q.earlier())
+}
+
+// requested returns the command line that has started the run.
+func (r *Run) requested() string {
+	if r.inPlace() && r.Database == "" {
+		return r.planInvocation(true) + " --reason " + r.quotedReason()
+	}
+	return r.command()
+}
+
+// planInvocation is invocation for a plan or a dataset. With restores, it names the command restore.
+func (q Request) planInvocation(restores bool) string {
 	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
 	if q.Dataset != "" {
 		line = "pharos restore " + q.Dataset
-	} else if q.earlier() {
+	} else if restores {
 		line = "pharos restore --plan " + q.Plan
 	}
 	if q.Unplanned {

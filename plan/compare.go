@@ -213,7 +213,7 @@ func (c comparison) findings() (a findings) {
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s differs from its primary in %s", member, firstNames(tables)),
 				"set it up as a new replica. To list the rows, run "+command))
 		case found.Error != "":
-			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s can't be compared (%s)", member, found.Error), "repair that, then run "+command))
+			a.obstacles = append(a.obstacles, words.Message{Text: fmt.Sprintf("%s can't be compared", member), Error: found.Error}.Until("repair that, then run "+command))
 		case len(failed) > 0:
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s can't be compared in %s", member, omittedTables(failed)), "for the errors, run "+command))
 		case len(found.NotCompared) > 0:
@@ -269,12 +269,8 @@ func (f *Forecast) add(a findings) {
 	now := &f.Steps[0].Now
 	now.Warnings = append(now.Warnings, a.warnings...)
 	for _, o := range a.obstacles {
-		if len(now.Obstacles) == 0 {
-			now.Met, now.Text = false, o.String()
-		} else {
-			now.Text += "; " + o.String()
-		}
-		now.Obstacles, f.Obstacles = append(now.Obstacles, o.String()), append(f.Obstacles, o.String())
+		now.Obstacles, f.Obstacles = append(now.Obstacles, o.Message()), append(f.Obstacles, o.Message())
+		now.Met, now.Text = false, words.Line(now.Obstacles)
 	}
 }
 

@@ -69,7 +69,7 @@ func TestDryRunCompares(t *testing.T) {
 		}
 		time.Sleep(comparisonTime)
 		f, _ := r.FullDryRun(ctx, comparedSwitchover)
-		if text := strings.Join(f.Obstacles, ""); f.Steps[0].Now.Met || !strings.Contains(text, "differs from its primary in shop.orders") || strings.Contains(text, "private") {
+		if text := strings.Join(lines(f.Obstacles), ""); f.Steps[0].Now.Met || !strings.Contains(text, "differs from its primary in shop.orders") || strings.Contains(text, "private") {
 			t.Errorf("found %q, expected the table without the key", f.Obstacles)
 		}
 		if f, _ := r.checkPlan(ctx, w.plan); len(f.Obstacles) != 1 || slow.begun.Load() != 1 {
@@ -96,7 +96,7 @@ func TestDifferencesAreRemembered(t *testing.T) {
 			_, _ = r.FullDryRun(ctx, comparedSwitchover)
 			regular, _ := r.checkPlan(ctx, w.plan)
 			failover, _ := r.FullDryRun(ctx, Request{Plan: "p", Kind: Failover})
-			for _, found := range [][]string{regular.Obstacles, failover.Steps[0].Now.Warnings} {
+			for _, found := range [][]string{lines(regular.Obstacles), failover.Steps[0].Now.Warnings} {
 				if strings.Contains(strings.Join(found, ""), "differed from its primary") != c.remembered {
 					t.Errorf("%+v: found %q", c, found)
 				}

@@ -34,8 +34,8 @@ type Condition struct {
 	Elsewhere map[policy.ServiceID][]policy.SiteID `json:"elsewhere,omitempty"`
 	// Diverted reports that an override or a reachable node still gives other answers.
 	Diverted bool `json:"-"`
-	// Obstacles prevent that the condition can be met. Each names its remedy.
-	Obstacles []string `json:"obstacles,omitempty"`
+	// Obstacles prevent that the condition can be met.
+	Obstacles []words.Message `json:"obstacles,omitempty"`
 	// Warnings are consequences of the run that do not prevent it, such as data that stays behind.
 	Warnings []string `json:"warnings,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
@@ -45,10 +45,11 @@ type Condition struct {
 	// Question must be confirmed before the condition can be met; nil if there is none.
 	Question *Question `json:"question,omitempty"`
 
-	awaits   []string  // plans whose runs must continue before the condition is checked
-	remarks  []string  // sentences that follow the evidence of a step
-	restores []Restore // replace Run.Restores; nil if they are unchanged
-	expected []Restore // see assessment; only in the step check
+	reasons  []words.Message // the parts of Text; nil if that has neither a raw error nor a remedy
+	awaits   []string        // plans whose runs must continue before the condition is checked
+	remarks  []string        // sentences that follow the evidence of a step
+	restores []Restore       // replace Run.Restores; nil if they are unchanged
+	expected []Restore       // see assessment; only in the step check
 	// progressed reports that the condition has come closer since the last check, so the timeout begins again.
 	progressed bool
 	// arrived reports that the only obstacle is that everything is at the target already.
@@ -71,19 +72,32 @@ func NameServices(ids []policy.ServiceID) string {
 }
 
 // abridge returns only the first of many statements, each about one service.
-func abridge(statements []string) []string {
+func abridge(statements []words.Message) []words.Message {
 	if len(statements) <= maxNamed {
 		return statements
 	}
-	return []string{statements[0], statements[1], words.Count(len(statements)-2, "more service")}
+	return []words.Message{statements[0], statements[1], words.Plain(words.Count(len(statements)-2, "more service"))}
 }
 
 // unmet returns a condition with reasons; it is met if there are none.
-func unmet(reasons []string, evidence, change string) Condition {
+func unmet(reasons []words.Message, evidence, change string) Condition {
 	if len(reasons) == 0 {
 		return Condition{Met: true, Text: evidence}
 	}
-	return Condition{Text: strings.Join(words.Unique(reasons), "; "), Change: change}
+	return Condition{Text: words.Line(reasons), reasons: words.Unique(reasons), Change: change}
+}
+
+// failing returns a condition that is not met for one reason.
+func failing(reason words.Message, change string) Condition {
+	return unmet([]words.Message{reason}, "", change)
+}
+
+// messages returns the reasons why the condition is not met.
+func (c Condition) messages() []words.Message {
+	if c.reasons == nil {
+		return []words.Message{words.Plain(c.Text)}
+	}
+	return c.reasons
 }
 
 // tolerated returns a condition that is met, with a warning if c is not.
@@ -95,16 +109,16 @@ func (c Condition) tolerated() Condition {
 }
 
 // unchecked returns the condition after a check that has failed.
-func unchecked(err error) Condition { return Condition{Text: words.OneLine(err.Error())} }
+func unchecked(err error) Condition { return failing(words.Failure("", err), "") }
 
 // join returns the state of a step from the states of its parts. If all are met, the text is that
 // of the condition, a separator, and the evidence of the parts.
 func join(condition, separator string, parts []Condition) Condition {
 	var all Condition
-	var reasons, evidence, remarks []string
+	var evidence, remarks []string
 	for _, p := range parts {
 		if !p.Met {
-			reasons = append(reasons, p.Text)
+			all.reasons = append(all.reasons, p.messages()...)
 		} else if p.Text != "" {
 			evidence = append(evidence, p.Text)
 		}
@@ -118,10 +132,21 @@ func join(condition, separator string, parts []Condition) Condition {
 		}
 		all.Rebuild, remarks = append(all.Rebuild, p.Rebuild...), append(remarks, p.remarks...)
 	}
-	if len(reasons) > 0 {
-		all.Text, all.Partial = strings.Join(words.Unique(reasons), "; "), false
+	if len(all.reasons) > 0 {
+		all.Text, all.reasons, all.Partial = words.Line(all.reasons), words.Unique(all.reasons), false
 		return all
 	}
 	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
 	return Condition{Met: true, Text: text, Partial: all.Partial, Errant: all.Errant, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses, restores: all.restores}
 }
+
+// preceded returns reasons after a text, which is the only reason if there are none.
+func preceded(text string, reasons []words.Message) []words.Message {
+	if len(reasons) == 0 {
+		return only(text)
+	}
+	return append([]words.Message{reasons[0].Of(text)}, reasons[1:]...)
+}
+
+// only returns a single reason without a raw error.
+func only(reason string) []words.Message { return []words.Message{words.Plain(reason)} }

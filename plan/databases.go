@@ -167,11 +167,11 @@ func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
 }
 
 // noSource returns the reason for an error of source.
-func (s replicaSet) noSource(err error) string {
+func (s replicaSet) noSource(err error) words.Message {
 	if primaries(err) > 0 {
-		return s.wrongPrimaries(err)
+		return words.Plain(s.wrongPrimaries(err))
 	}
-	return fmt.Sprintf("the primary of %s is unreachable: see pharos databases", s.Name)
+	return words.Message{Text: "the primary of " + s.Name + " is unreachable", Remedy: "see pharos databases"}
 }
 
 func (s replicaSet) wrongPrimaries(err error) string {

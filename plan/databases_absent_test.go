@@ -36,7 +36,7 @@ func TestMemberDown(t *testing.T) {
 func TestIndispensableMembers(t *testing.T) {
 	for want, fail := range map[string]func(*world){
 		"orders at city-a is unreachable": func(w *world) { w.switchOff("city-a") },
-		"orders at city-b: session refused": func(w *world) {
+		"orders at city-b can't be used: session refused": func(w *world) {
 			w.sites["city-b"].Refusal = &database.Error{Fault: database.Refused, Err: context.Canceled}
 		},
 	} {
@@ -46,7 +46,7 @@ func TestIndispensableMembers(t *testing.T) {
 			time.Sleep(voteExpiry + tick)
 			f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		})
-		w.expect(t, f.Obstacles, want)
+		w.expect(t, lines(f.Obstacles), want)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestRebuiltMemberIsNotAbsent(t *testing.T) {
 		})
 		w.execute(ctx, Request{Kind: Switchover})
 	})
-	w.expect(t, f.Obstacles, "has not finished the rebuild of orders at city-a", "--watch. If it hangs, end it with pharos plan abort p-")
+	w.expect(t, lines(f.Obstacles), "has not finished the rebuild of orders at city-a", "--watch. If it hangs, end it with pharos plan abort p-")
 }
 
 // TestMemberDiesLate asks for city-b, which stops while writes are blocked.

@@ -34,9 +34,9 @@ type donor struct {
 // catchUp is the progress of the target of one database.
 type catchUp struct {
 	began    time.Time
-	donors   []*donor // the most advanced first
-	warnings []string // about members that are no donors
-	chosen   bool     // the list of donors is final
+	donors   []*donor        // the most advanced first
+	warnings []words.Message // about members that are no donors
+	chosen   bool            // the list of donors is final
 }
 
 // fed reports whether the target was told to replicate from a donor. u may be nil.
@@ -68,7 +68,7 @@ func (m *member) position() database.Position {
 
 // donors returns the members that are ahead of the target, the most advanced first. The warnings name
 // those that are ahead, but must not be copied.
-func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, warnings []string) {
+func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, warnings []words.Message) {
 	last := all.primaries[s.Name]
 	if !s.target.Is(database.Replica) || last.Differs(s.target.Site) {
 		return nil, nil
@@ -80,7 +80,7 @@ func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, war
 			continue
 		}
 		if err := m.diverged(ctx, s.target); err != nil {
-			warnings = append(warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, err))
+			warnings = append(warnings, words.Failure(fmt.Sprintf("%s does not catch up from %s", s.target, m.Site), err))
 			continue
 		}
 		d := &donor{member: m, goal: m.position()}
@@ -121,7 +121,7 @@ func (r *databases) expectCatchUp(ctx context.Context, s replicaSet, all records
 			loss.Donor, loss.Rest = donors[0].Site, &rest
 		}
 	}
-	return loss, warnings
+	return loss, words.Each(warnings, words.Message.String)
 }
 
 // checkCaughtUp is met if the target has the data of all donors, or if the run no longer waits for
@@ -155,7 +155,7 @@ func (r *databases) checkCaughtUp(ctx context.Context, s replicaSet) Condition {
 		}
 		return c
 	}
-	c := Condition{Met: true, remarks: append(u.results(s.target), u.warnings...)}
+	c := Condition{Met: true, remarks: append(u.results(s.target), words.Each(u.warnings, words.Message.String)...)}
 	switch {
 	case stated.Rest == nil:
 	case slices.Contains(r.run.CaughtUp, from) || u.reached(s, stated.Donor):
@@ -173,10 +173,10 @@ func (u *catchUp) choose(ctx context.Context, s replicaSet, all records, confirm
 	listed := slices.ContainsFunc(u.donors, func(d *donor) bool { return d.Site == confirmed })
 	for _, m := range s.others {
 		if m.Site == confirmed && m.Err != nil {
-			u.warnings = append(u.warnings, fmt.Sprintf("%s does not catch up from %s: %v", s.target, m.Site, m.Err))
+			u.warnings = append(u.warnings, words.Failure(fmt.Sprintf("%s does not catch up from %s", s.target, m.Site), m.Err))
 		}
 	}
-	u.warnings = words.Each(u.warnings, func(w string) string { return "Warning: " + w })
+	u.warnings = words.Each(u.warnings, func(w words.Message) words.Message { return w.Of("Warning") })
 	u.chosen = confirmed == "" || listed || len(u.warnings) == 0 || time.Since(u.began) > catchUpTimeout
 }
 
@@ -194,7 +194,7 @@ func (u *catchUp) next(target *member, limit time.Duration) *donor {
 			return d
 		}
 		if d.failure == nil {
-			d.failure = errors.New("that took too long" + words.Prefix(": ", target.State.Stopped))
+			d.failure = errors.New("that took too long" + words.Prefix(": ", target.State.Stop().String()))
 		}
 	}
 	return nil
@@ -226,7 +226,7 @@ func (r *databases) catchUp(ctx context.Context) (failed error) {
 			failed = errors.Join(failed, s.target.Session.Unblock(ctx))
 		}
 		u := r.catchUps[s.Name]
-		if _, reason := r.behind(s); u == nil || !u.chosen || reason != "" && !u.fed() || !s.target.Is(database.Replica) {
+		if _, reason := r.behind(s); u == nil || !u.chosen || !reason.IsZero() && !u.fed() || !s.target.Is(database.Replica) {
 			continue
 		}
 		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); mustDiscard(s.target, d) {

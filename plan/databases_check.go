@@ -138,9 +138,9 @@ func (m *member) own(list []words.Obstacle) []words.Obstacle {
 // outage returns the obstacle that the state of the member is not known.
 func (m *member) outage() words.Obstacle {
 	if database.FaultOf(m.Err) == database.Unreachable {
-		return words.NewObstacle(m.problem(), fmt.Sprintf("run %s on its host, or repair the network to it", m.Database.Engine.StartCommand))
+		return m.problem().Until(fmt.Sprintf("run %s on its host, or repair the network to it", m.Database.Engine.StartCommand))
 	}
-	return words.NewObstacle(m.problem(), fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.Admin.File, "its admin_dsn_file")))
+	return m.problem().Until(fmt.Sprintf("check that server, and the account in %s", cmp.Or(m.Admin.File, "its admin_dsn_file")))
 }
 
 // targetObstacles returns the obstacles of the member at the target.
@@ -172,17 +172,18 @@ func (r *databases) targetObstacles(ctx context.Context, s replicaSet, loss poli
 
 // stopped returns the obstacle of a target whose replication has stopped.
 func (r *databases) stopped(ctx context.Context, s replicaSet) words.Obstacle {
-	cause := fmt.Sprintf("%s: %s", s.target, s.target.State.Stopped)
+	cause := s.target.State.Stop().Of(s.target.String())
 	primary, err := s.source()
 	if err != nil {
-		return words.NewObstacle(cause, r.primaryRemedy(s, err))
+		return cause.Until(r.primaryRemedy(s, err))
 	}
 	ctx, cancel := context.WithTimeout(ctx, replicaset.RequestTimeout)
 	defer cancel()
 	if needed, err := primary.Session.NeedsRebuild(ctx, s.target.State.State); err != nil || !needed {
-		return words.NewObstacle(cause, s.Engine.ResumeAdvice)
+		return cause.Until(s.Engine.ResumeAdvice)
 	}
-	return words.NewObstacle(fmt.Sprintf("%s. It can't catch up from the log of %s", cause, primary.Site), r.rebuildAdvice(s))
+	cause.Text += fmt.Sprintf(". It can't catch up from the log of %s", primary.Site)
+	return cause.Until(r.rebuildAdvice(s))
 }
 
 // rebuildAdvice returns how to make the target a new replica.

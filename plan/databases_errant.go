@@ -89,7 +89,12 @@ func (r records) errantAlarms() []policy.AlarmStatus {
 			if p := r.primaries[s.Object]; p.Run == run.ID && slices.Contains(p.Replaced, s.Site) {
 				list = append(list, policy.AlarmStatus{
 					Code: policy.AlarmLostTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/lost/%s/%s", s.Object, s.Site), Shared: true, Since: run.Moved,
-					Title: fmt.Sprintf("%s %s lost data: %s", run.Kind, run.ID, s), Separator: ". ", Detail: run.errantRemedy(), Command: "pharos plan report " + run.ID,
+					Fault: policy.Fault{
+						Title:  fmt.Sprintf("%s %s lost data", run.Verb(), run.ID),
+						Reason: s.String(),
+					},
+					Remedy:  run.errantRemedy(),
+					Command: "pharos plan report " + run.ID,
 				})
 			}
 		}
@@ -112,7 +117,7 @@ func (r *databases) errantObstacles(ctx context.Context, s replicaSet) (list []w
 		}
 		found, err := m.errant(ctx, primary)
 		if err != nil {
-			return []words.Obstacle{words.NewObstacle(fmt.Sprintf("can't look for errant transactions of %s: %v", m, err), "repair that, then run "+r.run.dryRun())}
+			return []words.Obstacle{words.Failure("can't look for errant transactions of "+m.String(), err).Until("repair that, then run " + r.run.dryRun())}
 		}
 		repair := "set it up as a new replica"
 		if len(s.Rebuild) > 0 {

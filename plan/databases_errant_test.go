@@ -15,7 +15,7 @@ import (
 func alarmTexts(ctx context.Context, w *world, code policy.AlarmCode) (texts []string) {
 	for _, a := range slices.Concat(w.console().Alarms(ctx), w.operated().guard.Alarms(ctx)) {
 		if a.Code == code {
-			texts = append(texts, a.Title)
+			texts = append(texts, a.Headline())
 		}
 	}
 	return texts
@@ -47,7 +47,7 @@ func TestWritePassesFence(t *testing.T) {
 			})
 			w.locked(func() { source.ShutDown(time.Now().Add(5 * time.Second)) })
 			f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
-			texts = append(texts, f.Obstacles...)
+			texts = append(texts, lines(f.Obstacles)...)
 			time.Sleep(10 * time.Second)
 			w.execute(ctx, Request{Kind: Failover})
 			if left := alarmTexts(ctx, w, policy.AlarmLostTransactions); len(left) > 0 {
@@ -71,8 +71,8 @@ func TestErrantTransaction(t *testing.T) {
 		w.locked(func() { w.sites["remote"].Errant = true })
 		time.Sleep(replicaset.ErrantInterval)
 		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
-		texts = f.Obstacles
-		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); !slices.Equal(found, []string{"orders at remote has transactions that city-a lacks (up to 7-3-1)"}) {
+		texts = lines(f.Obstacles)
+		if found := alarmTexts(ctx, w, policy.AlarmErrantTransactions); !slices.Equal(found, []string{"database orders at remote has transactions that city-a lacks: up to 7-3-1; they were committed on this replica, and its promotion would send them to all members"}) {
 			t.Errorf("found the alarms %q, expected one about remote", found)
 		}
 		if f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover, DataLoss: true}); len(f.Obstacles) > 0 {

@@ -20,19 +20,19 @@ func (r *databases) checkFenced(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
-	var open, unknown []string
+	var open, unknown []words.Message
 	for _, m := range r.outside() {
 		switch {
 		case m.Err != nil:
-			unknown = append(unknown, m.outage().String())
+			unknown = append(unknown, m.outage().Message())
 		case m.pending(all):
 			by := "the voters"
 			if all.promoting(m.Database.Name, m.Site) {
 				by = all.primaries[m.Database.Name].Run
 			}
-			open = append(open, fmt.Sprintf("the promotion of %s by %s can still take effect", m, by))
+			open = append(open, words.Plainf("the promotion of %s by %s can still take effect", m, by))
 		case m.State.Writable:
-			open = append(open, fmt.Sprintf("%s accepts writes of %s", m, words.Count(m.State.Clients, "client")))
+			open = append(open, words.Plainf("%s accepts writes of %s", m, words.Count(m.State.Clients, "client")))
 		}
 	}
 	switch {
@@ -87,13 +87,15 @@ func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
 			}
 			remedy := "Stop that server"
 			if r.Planned() {
-				remedy = fmt.Sprintf("Repair this, or run pharos plan abort %s. For a failover, stop that server", r.ID)
+				remedy = fmt.Sprintf("Repair the cause, or run pharos plan abort %s. For a failover, stop that server", r.ID)
 			}
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s/%s", db.Name, m.Site, r.ID), Shared: true, Since: step.Started,
-				Title:   fmt.Sprintf("%s %s can't block writes to %s", r.Verb(), r.ID, m.Instance),
-				Detail:  fmt.Sprintf("%s. %s: run %s on its host", m.Error, remedy, db.Engine.StopCommand),
-				Error:   m.Error,
+				Fault: policy.Fault{
+					Title: fmt.Sprintf("%s %s can't block writes to %s", r.Verb(), r.ID, m.Instance),
+					Error: m.Error,
+				},
+				Remedy:  fmt.Sprintf("%s: run %s on its host", remedy, db.Engine.StopCommand),
 				Command: "pharos plan status " + r.ID,
 			})
 		}
@@ -180,10 +182,11 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	if !status.HasQuorum && r.ask(closed) != nil {
 		return Condition{Text: status.Quorum, Question: &closed}
 	}
-	var reasons, opened []string
+	var reasons []words.Message
+	var opened []string
 	for _, s := range r.sets {
 		if m, err := r.reopenSource(ctx, s, all.primaries[s.Name]); err != nil {
-			reasons = append(reasons, err.Error())
+			reasons = append(reasons, words.Failure("", err))
 		} else if m != nil {
 			opened = append(opened, m.String())
 		}
@@ -231,7 +234,7 @@ func (r *databases) reopenSource(ctx context.Context, s replicaSet, last replica
 	case err != nil && !r.run.Planned() && r.lostBeforeFence(s, err):
 		return nil, nil // no owner has fenced it
 	case err != nil:
-		return nil, errors.New(s.noSource(err))
+		return nil, errors.New(s.noSource(err).String())
 	case m.State.Open:
 		return m, nil
 	case m.reverted && s.Database.Paired(m.Site):

@@ -24,7 +24,7 @@ func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
 	roles, _ := lag.Alarms(measured, plans, nil, time.Now())
 	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), roles, promotion.Alarms(p.overviews(), time.Now())) {
 		if a.Severity == policy.Critical {
-			texts = append(texts, a.Headline())
+			texts = append(texts, a.Headline()+". "+a.Remedy)
 		}
 	}
 	return texts
@@ -38,7 +38,7 @@ func (w *world) record(ctx context.Context, primary policy.SiteID, replaced ...p
 
 // TestFailedFence lets a former primary return that can't be fenced, and then repairs it.
 func TestFailedFence(t *testing.T) {
-	const title, remedy = "database orders runs at remote, but writes at city-a can't be blocked: ", ". Changes made there will be lost. Stop that server: run systemctl stop postgresql on its host"
+	const title, remedy = "database orders runs at remote, but writes at city-a can't be blocked: ", "; changes made there will be lost. stop that server: run systemctl stop postgresql on its host"
 	for name, tt := range map[string]struct {
 		refusal, fenceError error
 		want                []string
@@ -99,7 +99,7 @@ func TestFailedFenceInRun(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		after = w.criticalAlarms(ctx)
 	})
-	w.expect(t, during, "can't block writes to orders at city-a: access denied. Repair this", "stop that server: run systemctl stop mariadb on its host")
+	w.expect(t, during, "can't block writes to orders at city-a: access denied. Repair the cause", "stop that server: run systemctl stop mariadb on its host")
 	if len(after) > 0 {
 		t.Errorf("found the alarms %q after the repair", after)
 	}

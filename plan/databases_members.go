@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -77,11 +78,14 @@ func (m *member) replaced(all records) bool {
 func (m *member) follows(primary *member) bool { return m.Follows(primary.Member) && !m.differs }
 
 // problem describes the error of a member.
-func (m *member) problem() string {
+func (m *member) problem() words.Message {
 	if database.FaultOf(m.Err) == database.Unreachable {
-		return m.String() + " is unreachable"
+		return words.Plain(m.String() + " is unreachable")
 	}
-	return fmt.Sprintf("%s: %v", m, m.Err)
+	if m.copying { // the error has the progress of the rebuild
+		return words.Plain(m.Err.Error()).Of(m.String())
+	}
+	return words.Failure(m.String()+" can't be used", m.Err)
 }
 
 // members are the servers of all databases of a plan, in the order in which their locks are taken.
@@ -204,4 +208,9 @@ func (a *members) lockedSince(ignored func(*member) bool) time.Time {
 		}
 	}
 	return cmp.Or(last, inPair)
+}
+
+// behind describes a replica that has not reached a position.
+func (m *member) behind(goal database.Position) words.Message {
+	return m.State.Stop().Of(fmt.Sprintf("%s is at %v, expected %v", m, m.State.Applied, goal))
 }

@@ -25,7 +25,7 @@ func (b backlog) mark(ctx context.Context) error {
 	for _, s := range b.sets {
 		source, err := s.source()
 		if err != nil {
-			return errors.New(s.noSource(err))
+			return errors.New(s.noSource(err).String())
 		}
 		b.goals[s.Name] = source.State.Written
 		if s.Engine.RepointsFirst && len(b.far.list) > 0 {
@@ -45,10 +45,11 @@ func (b backlog) checkApplied(ctx context.Context) Condition {
 		switch m, goal := s.target, b.goals[s.Name]; {
 		case s.restored:
 		case m.Err != nil:
-			behind = append(behind, Condition{Text: m.problem()})
+			behind = append(behind, failing(m.problem(), ""))
 		case m.Is(database.Replica) && !m.State.Applied.Covers(goal): // any other role is an obstacle
-			text := fmt.Sprintf("%s is at %v, expected %v%s", m, m.State.Applied, goal, words.Prefix(": ", m.State.Stopped))
-			behind = append(behind, Condition{Text: text, progressed: b.progress.applies(m, StepPrepare, nil)})
+			c := failing(m.behind(goal), "")
+			c.progressed = b.progress.applies(m, StepPrepare, nil)
+			behind = append(behind, c)
 		}
 	}
 	return join("", "", behind)
@@ -70,7 +71,7 @@ func (r *databases) rebuildObstacles(all records) []words.Obstacle {
 		}
 		for _, m := range r.members.list {
 			if slices.Contains(protect.Rebuild, m.instance()) {
-				list = append(list, words.NewObstacle(fmt.Sprintf("%s %s has not finished the rebuild of %s", other.Kind, other.ID, m),
+				list = append(list, words.NewObstacle(fmt.Sprintf("%s %s has not finished the rebuild of %s", other.Verb(), other.ID, m),
 					fmt.Sprintf("wait for it with pharos plan status %s --watch. If it hangs, end it with pharos plan abort %[1]s, which can leave that server stopped", other.ID)))
 			}
 		}

@@ -47,7 +47,10 @@ func (r records) unprotected(cfg Config, fenced func(database string) policy.Sit
 		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() || run.Database != "" { // a pair has alarms of its own
 			continue
 		}
-		title := fmt.Sprintf("database %s runs at %s since %s; %s has no replica of it yet", name, p.Site, p.Run, words.Join(p.Replaced, ", "))
+		fault := policy.Fault{
+			Title:  fmt.Sprintf("database %s runs at %s since %s", name, p.Site, p.Run),
+			Reason: fmt.Sprintf("%s has no replica of it yet", words.Join(p.Replaced, ", ")),
+		}
 		text := "Once it has one, return with " + run.reverse().command()
 		if !slices.Contains(run.promotedDatabases(), name) {
 			text = "A restore needs none: return with " + run.reverse().command()
@@ -63,9 +66,11 @@ func (r records) unprotected(cfg Config, fenced func(database string) policy.Sit
 		if site := fenced(name); slices.Contains(p.Replaced, site) && !run.inPlace() {
 			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
 		}
+		fault.Detail = text // the first screen has no room for several commands
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmNoReplica, Severity: policy.Warning, Cause: "plan/primary/" + name, Shared: true, Since: run.Moved,
-			Title: title, Separator: ". ", Detail: text, Command: "pharos plan status " + p.Run, DependsOn: p.Replaced, Database: name,
+			Fault: fault, DependsOn: p.Replaced, Database: name,
+			Command: "pharos plan status " + p.Run,
 		})
 	}
 	return list
@@ -92,7 +97,7 @@ func (r *Runner) PromotionAdvice(ctx context.Context, name string, primaries []s
 	if len(promoted) == 0 {
 		return ""
 	}
-	text := fmt.Sprintf(". %s was promoted outside a plan", words.Join(promoted, ", "))
+	text := fmt.Sprintf("the server at %s was promoted outside a plan", words.Join(promoted, ", "))
 	switch {
 	case slices.ContainsFunc(promoted, func(s policy.SiteID) bool { return p.restoreOnly(name, s) }):
 		return text + ". It has replica: false, so a run would replace its data by a restore. Stop this server"

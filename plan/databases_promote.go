@@ -27,7 +27,8 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 	if err := r.members.refresh(ctx, replicaset.Session.InspectRole, due); err != nil {
 		return unchecked(err)
 	}
-	var behind, evidence []string
+	var behind []words.Message
+	var evidence []string
 	var catchUps []Condition
 	progressed := false
 	for _, s := range r.sets {
@@ -35,13 +36,14 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 			continue
 		}
 		position, reason := r.behind(s)
-		if source, err := s.source(); err == nil && source.reverted && r.run.Planned() && reason != "" {
-			return Condition{Text: reason, futile: true}
+		arrived := reason.IsZero()
+		if source, err := s.source(); err == nil && source.reverted && r.run.Planned() && !arrived {
+			return Condition{Text: reason.String(), futile: true}
 		}
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
-		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (reason == "" || r.catchUps[s.Name].fed()) {
+		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (arrived || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
-		} else if reason != "" {
+		} else if !arrived {
 			behind, progressed = append(behind, reason), r.progress.applies(s.target, StepSync, position) || progressed
 		}
 		evidence = append(evidence, fmt.Sprintf("%s up to %v", s.Name, position))
@@ -62,30 +64,30 @@ func (r *databases) replayIsSlow() bool {
 }
 
 // behind returns the position that the target must reach, and the reason if it has not.
-func (r *databases) behind(s replicaSet) (database.Position, string) {
+func (r *databases) behind(s replicaSet) (database.Position, words.Message) {
 	m := s.target
 	goal := m.State.Received
 	primary, err := s.source()
 	switch {
 	case m.Is(database.Primary):
-		return m.State.Written, ""
+		return m.State.Written, words.Message{}
 	case r.run.Planned() && err == nil && primary.reverted:
-		return nil, primary.revertText()
+		return nil, words.Plain(primary.revertText())
 	case m.Err != nil:
-		return nil, m.outage().String()
+		return nil, m.outage().Message()
 	case r.run.Planned() && err != nil:
 		return nil, s.noSource(err)
 	case r.run.Planned():
 		goal = primary.State.Written
 	case s.Engine.AppliesOnPromotion:
-		return goal, ""
+		return goal, words.Message{}
 	}
 	if m.State.Applied.Covers(goal) {
-		return goal, ""
+		return goal, words.Message{}
 	}
-	reason := fmt.Sprintf("%s is at %v, expected %v", m, m.State.Applied, goal)
+	reason := m.behind(goal)
 	if m.State.Stopped != "" {
-		reason += ": " + words.NewObstacle(m.State.Stopped, s.Engine.ResumeAdvice).String()
+		reason.Remedy = s.Engine.ResumeAdvice
 	}
 	return goal, reason
 }
@@ -106,29 +108,29 @@ func (r *databases) checkOpen(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
-	var missing []string
+	var missing []words.Message
 	change, replays := promoteChange, false
 	for _, s := range r.sets {
 		switch m := s.target; {
 		case s.restored && !s.installed:
-			missing = append(missing, fmt.Sprintf("%s does not run with the restored data yet", m))
+			missing = append(missing, words.Plainf("%s does not run with the restored data yet", m))
 			if r.run.installs() {
 				change = ""
 			}
 		case m.Err != nil:
-			missing = append(missing, m.outage().String())
+			missing = append(missing, m.outage().Message())
 			if !r.run.switchesPair() || r.run.Promoting.IsZero() { // otherwise, promote can withdraw
 				change = ""
 			}
 		case s.restored && (!m.State.Open || all.primaries[s.Name].Run != r.run.ID):
-			missing = append(missing, fmt.Sprintf("%s is restored, and not opened yet", m))
+			missing = append(missing, words.Plainf("%s is restored, and not opened yet", m))
 		case !m.State.Open:
-			missing = append(missing, fmt.Sprintf("%s is a %s", m, m.State.Role)+words.Prefix(" of ", m.State.Follows))
+			missing = append(missing, words.Plainf("%s is a %s%s", m, m.State.Role, words.Prefix(" of ", m.State.Follows)))
 			replays = r.progress.applies(m, StepPromote, m.State.Received) || replays
 		case s.paired() && (all.primaries[s.Name].Run != r.run.ID || s.waitsInVain()):
-			missing = append(missing, fmt.Sprintf("%s is not claimed", m))
+			missing = append(missing, words.Plainf("%s is not claimed", m))
 		case all.primaries[s.Name].Site != r.run.To:
-			missing = append(missing, fmt.Sprintf("%s was promoted outside a plan", m))
+			missing = append(missing, words.Plainf("%s was promoted outside a plan", m))
 		}
 	}
 	// promoteTarget checks the fence again, and may have found that a member is gone.
@@ -201,8 +203,8 @@ func (r *databases) promoteTarget(ctx context.Context, s replicaSet) error {
 	if err := r.recheckFence(ctx, m); err != nil {
 		return err
 	}
-	if _, reason := r.behind(s); reason != "" {
-		return errors.Join(errors.New(reason), r.breakCycle(ctx, s))
+	if _, reason := r.behind(s); !reason.IsZero() {
+		return errors.Join(errors.New(reason.String()), r.breakCycle(ctx, s))
 	}
 	if repoints && !r.run.Planned() {
 		r.repoint(ctx, s)

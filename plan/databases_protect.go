@@ -17,7 +17,9 @@ import (
 func (r *databases) checkReplicas(ctx context.Context) Condition {
 	all, err := r.inspect(ctx)
 	if err != nil {
-		return Condition{Text: err.Error(), Rebuild: r.members.rebuilds(), Errant: r.errant, Searched: r.searched, RealLosses: r.losses}
+		c := unchecked(err)
+		c.Rebuild, c.Errant, c.Searched, c.RealLosses = r.members.rebuilds(), r.errant, r.searched, r.losses
+		return c
 	}
 	var parts []Condition
 	for _, s := range r.sets {
@@ -42,13 +44,13 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 		change = "block writes of the former primary"
 	}
 	if s.target.Err != nil {
-		return Condition{Text: s.target.outage().String(), Change: change}
+		return failing(s.target.outage().Message(), change)
 	}
 	if s.target.reverted && !s.restored {
 		text := fmt.Sprintf("%s, so the other members keep their data. To replace that all the same, run pharos plan abort %s, then %s", s.target.revertText(), r.run.ID, r.run.forReplicas())
 		return Condition{Text: text, Change: change}
 	}
-	var missing []string
+	var missing []words.Message
 	for _, m := range s.others {
 		if r.kept(m) {
 			continue
@@ -153,19 +155,21 @@ func (a *members) rebuilds() []Instance {
 func (m *member) rejoinDue() bool { return (m.Err == nil || m.needsRebuild) && m.rejoin.Due() }
 
 // replicationProblem returns the reason why a member is not a replica of the new primary.
-func (r *databases) replicationProblem(m *member) string {
-	text := fmt.Sprintf("%s is not a replica of %s", m, r.run.To)
+func (r *databases) replicationProblem(m *member) words.Message {
+	problem := words.Plainf("%s is not a replica of %s", m, r.run.To)
 	if m.Err != nil {
-		text = m.problem()
+		problem = m.problem()
 	}
 	if m.rejoin.Err == nil {
-		return text + words.Prefix(": ", m.State.Stopped)
+		problem.Text = words.Clauses(": ", problem.Text, m.State.Stopped)
+		problem.Error = words.Clauses(": ", problem.Error, m.State.StoppedError)
+		return problem
 	}
-	text += ": " + m.rejoin.Err.Error()
+	problem.Error = words.Clauses(": ", problem.Error, m.rejoin.Err.Error())
 	if errors.Is(m.rejoin.Err, replicaset.ErrWasted) && !r.plan.InPlace() { // each run of such a plan restores again
-		text += fmt.Sprintf(", or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
+		problem.Error += fmt.Sprintf(", or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
 	}
-	return text
+	return problem
 }
 
 // replicate makes a member a replica of the new primary with SQL, if that is possible.

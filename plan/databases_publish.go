@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // checkPublished is met if the services that follow a database of the run have the target as its
@@ -20,7 +22,7 @@ func (r *databases) checkPublished(ctx context.Context) Condition {
 			behind = append(behind, fmt.Sprintf("%s does not follow the primary of %s to %s yet", v.Service, f.Database, r.run.To))
 		}
 	}
-	return unmet(behind, "", "publish the new primary")
+	return unmet(words.Each(behind, words.Plain), "", "publish the new primary")
 }
 
 // publish repeats the publication of the step promote, whose owner may have failed before it. It never

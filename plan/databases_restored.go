@@ -90,7 +90,7 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 		}
 		source, err := s.source()
 		if err != nil {
-			return Condition{Text: s.noSource(err)}
+			return failing(s.noSource(err), "")
 		}
 		c.restores[i].Reached = source.State.Written.String()
 	}
@@ -181,13 +181,13 @@ func (r *databases) markSpares(ctx context.Context, all records) {
 
 // checkIdle returns the reason why the step protect must wait for a member that never replicates, if there is any.
 // That member keeps its data and its fence until a restore replaces them.
-func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []string {
+func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []words.Message {
 	if m.Err == nil && m.State.Writable {
-		return []string{fmt.Sprintf("%s accepts writes", m)}
+		return only(m.String() + " accepts writes")
 	}
 	source := r.run.Planned() && m.Is(database.Primary) && slices.Contains(r.run.From, m.Site)
 	if source && !slices.Contains(r.searched, s.Name) && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
-		return []string{fmt.Sprintf("%s: %v", m, m.rejoin.Err)}
+		return []words.Message{{Text: m.String() + " can't be searched", Error: fmt.Sprint(m.rejoin.Err)}}
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 	for from, want := range map[policy.SiteID]string{"remote": "did not help", "city-a": `pharos failover p --reason "plan p"`} {
 		run := &Run{Request: Request{Plan: "p", Kind: Failover, At: time.Now()}, To: "remote"}
 		r := databases{execution: &execution{plan: Plan{From: []policy.SiteID{from}, To: "remote"}, run: run}}
-		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: &replicaset.Rejoin{Err: replicaset.ErrWasted}}); !strings.HasSuffix(got, want) {
+		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: &replicaset.Rejoin{Err: replicaset.ErrWasted}}).String(); !strings.HasSuffix(got, want) {
 			t.Errorf("found %q, expected the end %q", got, want)
 		}
 	}
@@ -188,7 +188,7 @@ func (w *world) checkTexts(ctx context.Context, q Request) []string {
 		return []string{err.Error()}
 	}
 	c := f.Steps[0].Now
-	texts := append(words.Each(c.Obstacles, func(o string) string { return "obstacle: " + o }), c.Warnings...)
+	texts := append(words.Each(c.Obstacles, func(o words.Message) string { return "obstacle: " + o.String() }), c.Warnings...)
 	if c.Question != nil {
 		texts = append(texts, c.Question.Sentences()...)
 	}

@@ -26,7 +26,7 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	for i, m := range members {
 		found, scheduled, err := m.review(ctx)
 		if err != nil {
-			found.Obstacles = append(found.Obstacles, words.NewObstacle(fmt.Sprintf("its settings and events can't be checked: %v", err), "repair that, then run "+r.run.dryRun()))
+			found.Obstacles = append(found.Obstacles, words.Failure("its settings and events can't be checked", err).Until("repair that, then run "+r.run.dryRun()))
 		}
 		obstacles = append(obstacles, m.own(found.Obstacles)...)
 		for _, text := range found.LeftBehind {

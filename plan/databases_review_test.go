@@ -36,7 +36,7 @@ func TestReview(t *testing.T) {
 		{"orders at remote: read_only: remove it", "orders at remote would not run the scheduled events bill: set event_scheduler = ON in its configuration, and with SET GLOBAL"},
 		{"orders: tables", "orders: slots"},
 	}
-	if diff := cmp.Diff(want, [][]string{planned.Obstacles, planned.Steps[0].Now.Warnings}); diff != "" {
+	if diff := cmp.Diff(want, [][]string{lines(planned.Obstacles), planned.Steps[0].Now.Warnings}); diff != "" {
 		t.Errorf("obstacles and warnings (-want +got):\n%s", diff)
 	}
 	const stopped = ". Warning: orders at remote does not run the scheduled events bill, purge"

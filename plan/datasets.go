@@ -1,12 +1,10 @@
 package plan
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -77,21 +75,21 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		a.warnings = append(a.warnings, at.AwaitedFiles(timeOfDay)...)
 		a.obstacles = append(a.obstacles, r.cluster.Folders().Obstacles(d.Name, string(source), string(r.run.To))...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
-		switch text, inSync := copyText(at, time.Now()); {
+		switch state, inSync := copyState(at, time.Now()); {
 		case !r.run.Planned() && err == nil: // the question states the loss
 		case err != nil:
-			a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "see pharos replication status "+d.Name))
+			a.obstacles = append(a.obstacles, words.Failure("", err).Until("see pharos replication status "+d.Name))
 		case source == r.run.To:
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, see "+r.run.costWithoutSource()))
 		case !inSync && !catchesUp(at):
-			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s at %s: %s", d.Name, r.run.To, text), "see pharos replication status "+d.Name))
+			a.obstacles = append(a.obstacles, state.Of(fmt.Sprintf("%s at %s", d.Name, r.run.To)).Until("see pharos replication status "+d.Name))
 		case at.Copied == 0 && r.plan.RollbackAfter > 0 && at.Took >= r.plan.RollbackAfter:
 			cause := fmt.Sprintf("a copy of %s without changes takes %s, so the run would be rolled back", d.Name, words.Exact(at.Took))
 			a.obstacles = append(a.obstacles, words.NewObstacle(cause, fmt.Sprintf("set plans.%s.rollback_after to more than twice that time", r.plan.Name)))
 		case at.Condition == replication.Paused:
 			a.obstacles = append(a.obstacles, words.NewObstacle(d.Name+" is paused, so it would not be copied back", "run pharos replication resume "+d.Name))
 		case !inSync:
-			a.warnings = append(a.warnings, fmt.Sprintf("%s at %s lacks the %s: the run copies them before it blocks writes", d.Name, r.run.To, text))
+			a.warnings = append(a.warnings, fmt.Sprintf("%s at %s lacks the %s: the run copies them before it blocks writes", d.Name, r.run.To, state.Text))
 		}
 	}
 	return a, nil
@@ -133,12 +131,12 @@ func (r *datasets) copyAt(d replication.Dataset, site policy.SiteID) replication
 	return replication.Status{Dataset: d.Name}
 }
 
-// copyText describes a copy, and reports whether it is complete and meets its RPO goal.
-func copyText(s replication.Status, now time.Time) (text string, inSync bool) {
+// copyState describes a copy, and reports whether it is complete and meets its RPO goal.
+func copyState(s replication.Status, now time.Time) (_ words.Message, inSync bool) {
 	if s.Target == "" {
-		return "not copied there", false
+		return words.Plain("not copied there"), false
 	}
-	text = "never copied completely"
+	text := "never copied completely"
 	if last := s.LastComplete(); !last.IsZero() {
 		text, inSync = "changes since "+timeOfDay(last), !s.CompleteTo.IsZero() && !s.Missed(now)
 		if s.Goal > 0 {
@@ -147,11 +145,11 @@ func copyText(s replication.Status, now time.Time) (text string, inSync bool) {
 	}
 	switch s.Condition {
 	case replication.Blocked:
-		return fmt.Sprintf("%s: blocked: %s: see '%s'", text, s.Reason, s.BlockedCommand()), false
+		return words.Message{Text: text + ": blocked: " + s.Reason, Remedy: "see '" + s.BlockedCommand() + "'"}, false
 	case replication.Failing:
-		return text + ": " + s.Reason, false
+		return s.Cause().Of(text), false
 	}
-	return text, inSync
+	return words.Plain(text), inSync
 }
 
 // prepare begins a round of the step prepare.
@@ -191,10 +189,13 @@ func (r *datasets) completed(ctx context.Context, d replication.Dataset, number 
 	result, err := r.cluster.Replicator.RunResult(ctx, d.Name, d.StoreAt(string(r.run.To)), number)
 	switch {
 	case err != nil:
-		return Condition{Text: fmt.Sprintf("%s: %v", d.Name, err)}, 0
+		return failing(words.Failure("the copy of "+d.Name+" can't be checked", err), ""), 0
 	case !result.Complete:
-		text := d.Name + cmp.Or(words.Prefix(": ", strings.TrimSpace(result.Reason)), " is being copied")
-		return r.progress.ofCopy(Condition{Text: text}, r.copyAt(d, r.run.To), number), 0
+		reason := result.Reason.Of(d.Name)
+		if reason == words.Plain(d.Name) {
+			reason.Text += " is being copied"
+		}
+		return r.progress.ofCopy(failing(reason, ""), r.copyAt(d, r.run.To), number), 0
 	}
 	return Condition{Met: true, Text: d.Name}, result.Copied
 }
@@ -225,8 +226,8 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	const change = "copy the changes"
 	number, ordered := r.ordered[d.Name]
 	if !ordered {
-		text, _ := copyText(r.copyAt(d, r.run.To), time.Now())
-		return Condition{Text: d.Name + ": " + text, Change: change}
+		state, _ := copyState(r.copyAt(d, r.run.To), time.Now())
+		return failing(state.Of(d.Name), change)
 	}
 	c, changed := r.completed(ctx, d, number)
 	if changed > 0 && (r.rounds[d.Name] < 2 || d.Service == "") {
@@ -265,12 +266,12 @@ func (r *datasets) targetStore(d replication.Dataset) (string, error) {
 
 // checkReversed is met if all datasets are copied from the target.
 func (r *datasets) checkReversed(ctx context.Context) Condition {
-	var reasons []string
+	var reasons []words.Message
 	for _, d := range r.plan.Datasets {
 		if source, err := r.source(ctx, d); err != nil {
-			reasons = append(reasons, err.Error())
+			reasons = append(reasons, words.Failure("", err))
 		} else if source != r.run.To {
-			reasons = append(reasons, fmt.Sprintf("%s is copied from %s", d.Name, source))
+			reasons = append(reasons, words.Plainf("%s is copied from %s", d.Name, source))
 		}
 	}
 	return unmet(reasons, "", promoteChange)
@@ -332,16 +333,17 @@ func (r *datasets) reverse(ctx context.Context) error {
 func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 	if c := r.checkReversed(ctx); !c.Met {
 		if r.unreversed != nil {
-			return Condition{Text: c.Text, Change: "copy from " + string(r.run.To)}
+			return unmet(c.messages(), "", "copy from "+string(r.run.To))
 		}
-		return Condition{Text: c.Text}
+		return unmet(c.messages(), "", "")
 	}
-	var behind, late []string
+	var behind []words.Message
+	var late []string
 	for _, d := range r.plan.Datasets {
 		for _, site := range r.sitesOutside() {
 			at := r.copyAt(d, site)
-			if text, inSync := copyText(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
-				behind = append(behind, fmt.Sprintf("%s at %s: %s", d.Name, site, text))
+			if state, inSync := copyState(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
+				behind = append(behind, state.Of(fmt.Sprintf("%s at %s", d.Name, site)))
 			}
 			late = append(late, at.LateFiles()...)
 			if at.Kept != nil && at.Kept.Count > 0 {

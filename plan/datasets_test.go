@@ -18,15 +18,16 @@ import (
 func TestCopyText(t *testing.T) {
 	now := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
 	for want, state := range map[string]replication.State{
-		"changes since 13:50:00 (RPO goal 30m)":                          {Condition: replication.InSync, CompleteTo: now.Add(-10 * time.Minute)},
-		"changes since 13:20:00 (RPO goal 30m), late":                    {Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute)},
-		"never copied completely, late":                                  {Condition: replication.Copying},
-		"never copied completely: test of store city-a: no answer, late": {Condition: replication.Failing, Reason: "test of store city-a: no answer"},
+		"changes since 13:50:00 (RPO goal 30m)":                                          {Condition: replication.InSync, CompleteTo: now.Add(-10 * time.Minute)},
+		"changes since 13:20:00 (RPO goal 30m), late":                                    {Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute)},
+		"never copied completely, late":                                                  {Condition: replication.Copying},
+		"never copied completely: the copy fails: test of store city-a: no answer, late": {Condition: replication.Failing, Reason: "test of store city-a: no answer"},
 		"never copied completely: blocked: 30 of 60 objects would be overwritten: see 'pharos replication run photos --to city-a --dry-run', late": {
 			Condition: replication.Blocked, Reason: "30 of 60 objects would be overwritten", Findings: objects.Findings{Overwrites: 30},
 		},
 	} {
-		got, inSync := copyText(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)
+		message, inSync := copyState(replication.Status{Dataset: "photos", Target: "city-a", Goal: 30 * time.Minute, State: state}, now)
+		got := message.String()
 		if !inSync {
 			got += ", late"
 		}
@@ -90,7 +91,7 @@ func TestFolderThatTheApplicationCannotUse(t *testing.T) {
 			x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: kind}, From: w.plan.From, To: "remote"})
 			c := x.step(StepCheck).check(ctx)
 			x.close()
-			found := c.Obstacles
+			found := lines(c.Obstacles)
 			if kind == Failover && len(found) == 0 && c.Question != nil {
 				found = c.Question.Warnings
 			}

@@ -101,7 +101,7 @@ func (d Drain) dryRun(ctx context.Context, s policy.Switch) string {
 	case len(f.Obstacles) == 0 && f.Steps[0].Now.Question != nil:
 		return "that needs a confirmation: run " + d.request(s).command()
 	}
-	return strings.Join(f.Obstacles, "; ")
+	return words.Line(f.Obstacles)
 }
 
 // Switch runs the switchovers without an obstacle, and returns them all. Those that have not moved

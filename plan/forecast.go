@@ -29,7 +29,7 @@ type Forecast struct {
 	// Preview is the effect of the run's orders on the answers. It is empty if they are rejected.
 	Preview policy.Preview `json:"preview"`
 	// Obstacles must be removed before the run can start.
-	Obstacles []string `json:"obstacles"`
+	Obstacles []words.Message `json:"obstacles"`
 	// Outage is the time without writes in the last planned run, LastRun. Without such a run, it is the
 	// limit after which a run is rolled back. It is 0 if writes are not blocked.
 	Outage  time.Duration `json:"outage_ns"`
@@ -63,7 +63,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	if err != nil {
 		return Forecast{}, err
 	}
-	f := Forecast{Request: run.Request, From: run.From, To: run.To, After: plan.After, Obstacles: []string{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
+	f := Forecast{Request: run.Request, From: run.From, To: run.To, After: plan.After, Obstacles: []words.Message{}, TTL: run.Outage.TTL, RTO: plan.RTO, At: time.Now()}
 	if run.needsApprovals(*plan) {
 		f.Approvals = plan.Approvals
 	}
@@ -99,7 +99,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	_, err = cfg.firstOwner(status, &run)
 	for _, err := range []error{run.mayBegin(all, cfg), err} {
 		if err != nil {
-			f.Obstacles = append(f.Obstacles, err.Error())
+			f.Obstacles = append(f.Obstacles, words.Plain(err.Error())) // it ends with its remedy
 		}
 	}
 	f.Obstacles = words.Unique(f.Obstacles)
@@ -193,8 +193,8 @@ type Overview struct {
 	RTO       time.Duration      `json:"rto_ns,omitempty"`
 	Approvals int                `json:"approvals,omitzero"` // see Plan
 	// Checked is the time of the last regular dry run.
-	Checked   time.Time `json:"checked,omitzero"`
-	Obstacles []string  `json:"obstacles"` // that it found
+	Checked   time.Time       `json:"checked,omitzero"`
+	Obstacles []words.Message `json:"obstacles"` // that it found
 	// Outdated names a failure that may have happened after that dry run; "" if there is none.
 	Outdated string `json:"outdated,omitempty"`
 }

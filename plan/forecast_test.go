@@ -26,7 +26,7 @@ func TestDryRunDuringRun(t *testing.T) {
 	plan := Plan{Name: "p", From: []policy.SiteID{"city-a"}, To: "remote", Services: []policy.ServiceID{"shop"}}
 	r := New(Config{Node: "edge-r", Nodes: []Node{{"edge-r", "remote"}}, Plans: []Plan{plan}}, cluster, slog.New(slog.DiscardHandler))
 	f, err := r.DryRun(t.Context(), Request{Plan: "p", Kind: Switchover})
-	if want := "switchover p-1 is running in step sync: see pharos plan status p-1"; err != nil || !slices.Contains(f.Obstacles, want) {
+	if want := "switchover p-1 is running in step sync: see pharos plan status p-1"; err != nil || !slices.Contains(lines(f.Obstacles), want) {
 		t.Errorf("found the obstacles %q, %v, expected %q", f.Obstacles, err, want)
 	}
 	if !slices.Equal(f.Preview.Names, preview.Names) {

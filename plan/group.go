@@ -140,7 +140,7 @@ func (g GroupForecast) Obstacles() []string {
 	var all Sentences
 	for _, f := range g.Plans {
 		if f.LeftOut == "" {
-			all.Add(f.Plan, f.Obstacles...)
+			all.Add(f.Plan, words.Each(f.Obstacles, words.Message.String)...)
 		}
 	}
 	if len(all.texts) == 0 && len(g.Moving()) == 0 {

@@ -273,7 +273,8 @@ func (g GroupRun) Commands(c GroupCommand) (list []Command, err error) {
 func (g GroupRun) alarm() (policy.AlarmStatus, bool) {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmRunWaiting, Severity: policy.Warning, Cause: "plan/run/" + g.ID, Shared: true, Since: g.Started,
-		Title: fmt.Sprintf("%s %s waits for a confirmation", g.Kind, g.ID), Command: "pharos plan resume " + g.ID,
+		Fault:   policy.Fault{Title: fmt.Sprintf("%s %s waits for a confirmation", g.Kind, g.ID)},
+		Command: "pharos plan resume " + g.ID,
 	}
 	if r := g.LeastApproved(); r.MissingApprovals() > 0 {
 		r.ID, r.Question = g.ID, &Question{Terms: r.Question.Terms, Method: fmt.Sprintf("%s It moves %s %s.", g.requestText(), words.Count(g.Size(), "plan"), g.Route())}

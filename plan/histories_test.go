@@ -181,7 +181,7 @@ func TestFenceThatStaysIsExplained(t *testing.T) {
 				for _, pause := range []time.Duration{10 * time.Second, 80 * time.Second} {
 					time.Sleep(pause)
 					for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
-						texts = append(texts, a.Headline()+": "+a.Command)
+						texts = append(texts, a.Headline()+". "+a.Remedy+": "+a.Command)
 						if strings.Contains(a.Command, "failover") {
 							t.Errorf("%s: found the command %q, expected none that gives up the rows of remote", name, a.Command)
 						}
@@ -202,7 +202,7 @@ func TestLossBesideAClaimIsUnknown(t *testing.T) {
 				w.claim("city-b")
 			})
 			f, err := w.console().DryRun(ctx, q)
-			return append(f.Obstacles, fmt.Sprint(err))
+			return append(lines(f.Obstacles), fmt.Sprint(err))
 		}, "unknown: its lag behind city-b was never measured")
 	}
 }
@@ -390,7 +390,7 @@ func TestHoldOfAnUnknownRun(t *testing.T) {
 			alarms := func() {
 				time.Sleep(7 * time.Second)
 				for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
-					texts = append(texts, fmt.Sprint(a.Severity, ": ", a.Headline(), ": ", a.Command))
+					texts = append(texts, fmt.Sprint(a.Severity, ": ", a.Headline(), ". ", a.Remedy, ": ", a.Command))
 				}
 			}
 			if err := w.console().cluster.Members.Hold(ctx, "orders", "p-lost", func(string) error { return nil }); err != nil {
@@ -398,7 +398,7 @@ func TestHoldOfAnUnknownRun(t *testing.T) {
 			}
 			alarms()
 			f, _ := w.console().DryRun(ctx, toRemote)
-			texts = append(texts, f.Obstacles...)
+			texts = append(texts, lines(f.Obstacles)...)
 			w.locked(func() { w.sites["city-a"].Fenced = true })
 			alarms()
 			w.execute(ctx, within(Failover, "city-a"))

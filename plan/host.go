@@ -34,7 +34,7 @@ func (x *execution) unusable(setting string, program []string) []words.Obstacle 
 		return nil
 	}
 	if err := x.executable(program[0]); err != nil {
-		return []words.Obstacle{words.NewObstacle(fmt.Sprintf("%s can't be run (%v)", setting, err), "install "+program[0]+" on all nodes with the role plan")}
+		return []words.Obstacle{words.Failure(setting+" can't be run", err).Until("install " + program[0] + " on all nodes with the role plan")}
 	}
 	return nil
 }

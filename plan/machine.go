@@ -77,7 +77,8 @@ func (m *Machine) saved(now time.Time) {
 
 // withoutReasons returns a record without the texts that change while a condition is not met.
 func withoutReasons(r Run) Run {
-	r.Version, r.Problem, r.Steps = 0, "", slices.Clone(r.Steps)
+	r.Version, r.Steps = 0, slices.Clone(r.Steps)
+	r.setProblem()
 	for i := range r.Steps {
 		if r.Steps[i].Result == "" {
 			r.Steps[i].Evidence = ""
@@ -126,7 +127,8 @@ func (m *Machine) TakeOver(node policy.NodeID) {
 func (m *Machine) PromotionStarted(now time.Time) {
 	m.Promoting = now
 	if m.State == RollingBack {
-		m.State, m.Problem, m.Question = Running, "", nil
+		m.State, m.Question = Running, nil
+		m.setProblem()
 		m.begins(StepFence)
 	}
 }
@@ -134,23 +136,34 @@ func (m *Machine) PromotionStarted(now time.Time) {
 // Withdrawn records that the source of a switchover is claimed, so that the promotion can't take effect.
 func (m *Machine) Withdrawn(now time.Time) {
 	m.Promoting = time.Time{}
-	m.Overtaken(fmt.Sprintf("%s could not be claimed%s", m.To, words.Prefix(": ", m.Problem)), now)
+	m.overtaken(preceded(string(m.To)+" could not be claimed", m.Messages()), now)
 }
 
 // Collides records that another run moves the same services. This happens if a run was started on each
 // side of a partition. Call it for the run that started later.
 func (m *Machine) Collides(other string) {
 	if m.State == Running {
-		m.State, m.Problem = Paused, fmt.Sprintf("run %s moves the same services and started earlier: run pharos plan abort %s, or abort the other", other, m.ID)
+		m.pauseFor(words.Message{
+			Text:   fmt.Sprintf("run %s moves the same services and started earlier", other),
+			Remedy: fmt.Sprintf("run pharos plan abort %s, or abort the other", m.ID),
+		})
 	}
 }
 
 // Overtaken records that a database has got another primary since the start of the run. Its checks
 // and confirmations no longer hold, so it is rolled back if that is still possible.
-func (m *Machine) Overtaken(reason string, now time.Time) {
+func (m *Machine) Overtaken(reason string, now time.Time) { m.overtaken(only(reason), now) }
+
+// pauseFor makes the run wait for an operator.
+func (m *Machine) pauseFor(reasons ...words.Message) {
+	m.State = Paused
+	m.setProblem(reasons...)
+}
+
+func (m *Machine) overtaken(reasons []words.Message, now time.Time) {
 	awaitsOperator := m.State == Paused && m.targetMayBeOpen() // see reject
 	if m.Promoting.IsZero() && (m.State == Running || m.State == Paused) && !awaitsOperator {
-		m.rollBack(reason, now)
+		m.rollBack(reasons, now)
 	}
 }
 
@@ -202,7 +215,7 @@ func (m *Machine) rollbackAt() time.Time {
 
 func (m *Machine) limitOutage(now time.Time) {
 	if at := m.rollbackAt(); !at.IsZero() && !now.Before(at) {
-		m.rollBack("", now)
+		m.rollBack(m.blockedTooLong(), now)
 	}
 }
 
@@ -219,8 +232,11 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 			m.deadline = m.deadline.Add(max(0, m.oldTTL(now)))
 		}
 	}
-	if !c.Met {
-		c.Text += words.Prefix(": ", m.failure)
+	reasons := slices.Clone(c.messages())
+	if !c.Met && m.failure != "" {
+		last := &reasons[len(reasons)-1]
+		last.Error = words.Clauses(": ", last.Error, m.failure)
+		c.Text = words.Line(reasons)
 	}
 	r.Evidence, r.Rebuild, m.Question, m.Unfenced = c.Text, c.Rebuild, c.Question, c.Unfenced
 	if m.needsApprovals(m.plan) {
@@ -233,17 +249,20 @@ func (m *Machine) Checked(c Condition, now time.Time) {
 	case c.Met:
 		m.finish("ok", now)
 	case c.futile:
-		m.rollBack(c.Text, now)
+		m.rollBack(reasons, now)
 	case c.Question != nil:
-		m.Problem, m.next, m.deadline = "", now.Add(maxPause), time.Time{}
+		m.setProblem()
+		m.next, m.deadline = now.Add(maxPause), time.Time{}
 	case m.Step == StepCheck && len(c.Obstacles) > 0 && m.Blocked.IsZero():
-		m.reject(c.Text, now)
+		m.reject(reasons, now)
 	case m.Step != StepProtect && !now.Before(m.deadline):
-		m.State, m.Problem = Paused, c.Text
+		m.pauseFor(reasons...)
 	case c.deferred:
-		m.Problem, m.next = c.Text, now.Add(awaitPause)
+		m.setProblem(reasons...)
+		m.next = now.Add(awaitPause)
 	default:
-		m.Problem, m.apply = c.Text, c.Change != ""
+		m.setProblem(reasons...)
+		m.apply = c.Change != ""
 		if !m.apply {
 			m.wait(now)
 		}
@@ -277,14 +296,14 @@ func (m *Machine) keepFindings(c Condition) {
 
 // reject ends a run whose first step has found obstacles. After a takeover, they can be the effect of
 // an earlier owner that could not send its records. Its changes must then be undone, or completed.
-func (m *Machine) reject(reason string, now time.Time) {
+func (m *Machine) reject(reasons []words.Message, now time.Time) {
 	if m.targetMayBeOpen() { // only an operator can rule that out
-		m.State, m.Problem = Paused, reason
+		m.pauseFor(reasons...)
 		return
 	}
-	m.rollBack(reason, now)
+	m.rollBack(reasons, now)
 	if !m.mayBeFenced() {
-		m.end(Rejected, reason, now)
+		m.end(Rejected, reasons, now)
 	} else if !m.Promoting.IsZero() {
 		m.PromotionStarted(m.Promoting)
 	}
@@ -333,7 +352,8 @@ func (m *Machine) finish(result string, now time.Time) {
 	}
 	i := m.position(m.Step) + 1
 	if i < len(m.Sequence) {
-		m.State, m.Problem, m.Question = Running, "", nil
+		m.State, m.Question = Running, nil
+		m.setProblem()
 		m.begins(m.Sequence[i])
 		return
 	}
@@ -341,7 +361,7 @@ func (m *Machine) finish(result string, now time.Time) {
 	if slices.ContainsFunc(m.Steps, func(r StepRecord) bool { return r.Result != "ok" }) {
 		state = Partial
 	}
-	m.end(state, "", now)
+	m.end(state, nil, now)
 }
 
 // begins resets the state that belongs to one step.
@@ -349,8 +369,9 @@ func (m *Machine) begins(s Step) {
 	m.Step, m.apply, m.failure, m.next, m.pause, m.deadline = s, false, "", time.Time{}, 0, time.Time{}
 }
 
-func (m *Machine) end(s State, problem string, now time.Time) {
-	m.State, m.Problem, m.Question, m.Ended, m.LowTTL = s, problem, nil, now, false
+func (m *Machine) end(s State, reasons []words.Message, now time.Time) {
+	m.State, m.Question, m.Ended, m.LowTTL = s, nil, now, false
+	m.setProblem(reasons...)
 	m.Awaits = nil
 }
 
@@ -365,19 +386,23 @@ func (m *Machine) Applied(err error, now time.Time) {
 	m.wait(now)
 }
 
-// rollBack reverts all steps. reason is "" if writes were blocked for too long.
-func (m *Machine) rollBack(reason string, now time.Time) {
-	if reason == "" {
-		reason = "writes were blocked for " + m.rollbackAfter.String() + words.Prefix(": ", m.Problem)
-		if m.Question != nil {
-			statements := words.Each(m.Question.Statements, Statement.String)
-			reason += ": the run waited for a confirmation" + words.Prefix(" that ", words.Join(statements, ", and that "))
-		}
+// blockedTooLong returns the reasons of a rollback after rollback_after.
+func (m *Machine) blockedTooLong() []words.Message {
+	text := "writes were blocked for " + m.rollbackAfter.String()
+	if m.Question != nil {
+		statements := words.Each(m.Question.Statements, Statement.String)
+		text += ": the run waited for a confirmation" + words.Prefix(" that ", words.Join(statements, ", and that "))
 	}
+	return preceded(text, m.Messages())
+}
+
+// rollBack reverts all steps.
+func (m *Machine) rollBack(reasons []words.Message, now time.Time) {
 	if r := m.current(now); r.Result == "" {
 		r.Result, r.Ended = "failed", now
 	}
-	m.State, m.Problem, m.Question, m.Awaits = RollingBack, reason, nil, nil
+	m.State, m.Question, m.Awaits = RollingBack, nil, nil
+	m.setProblem(reasons...)
 	m.undo, m.announced = m.lastStep(), false
 	m.next, m.pause = time.Time{}, 0
 }
@@ -398,7 +423,7 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 	m.next, m.pause = time.Time{}, 0
 	m.Reopened = m.Reopened || m.Planned() && m.Sequence[m.undo] == StepFence
 	if m.undo--; m.undo <= 0 {
-		m.end(RolledBack, m.Problem, now)
+		m.end(RolledBack, m.Messages(), now)
 	}
 }
 
@@ -436,7 +461,7 @@ func (r *Run) Permits(c Command) error {
 // rule has started.
 func (m *Machine) Approved(approvals []Approval, now time.Time) {
 	if m.State == Running && m.Step == StepCheck && len(m.Steps)+len(m.Confirmed) == 0 && m.needsApprovals(m.plan) {
-		m.reject("it was started without the approvals that its plan needs: install the same file and release on all nodes", now)
+		m.reject(only("it was started without the approvals that its plan needs: install the same file and release on all nodes"), now)
 	}
 	if m.accept(approvals) {
 		m.next = time.Time{}
@@ -464,11 +489,11 @@ func (m *Machine) Obey(c Command, stamp policy.Stamp, now time.Time) {
 		m.finish("skipped", now)
 	case m.Step == StepProtect: // abort: the services run at the target already
 		m.current(now).Result = "skipped"
-		m.end(Partial, "the data is not protected: "+m.Problem, now)
+		m.end(Partial, preceded("the data is not protected", m.Messages()), now)
 	case !m.Promoting.IsZero(): // a question is declined. The run stays open, so that its successor inherits the fence
-		m.State, m.Question = Paused, nil
-		m.Problem = fmt.Sprintf("not confirmed by %s. The promotion at %s has started, so resume this run or start another", c.Author, m.To)
+		m.Question = nil
+		m.pauseFor(words.Plainf("not confirmed by %s. The promotion at %s has started, so resume this run or start another", c.Author, m.To))
 	default:
-		m.rollBack("aborted by "+c.Author+words.Prefix(": ", c.Reason), now)
+		m.rollBack(only("aborted by "+c.Author+words.Prefix(": ", c.Reason)), now)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden transcripts under testdata")
@@ -131,7 +132,7 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 	case "change":
 		m.Checked(Condition{Text: text, Change: "change it"}, now)
 	case "obstacle":
-		m.Checked(Condition{Text: text, Obstacles: []string{text}}, now)
+		m.Checked(Condition{Text: text, Obstacles: []words.Message{{Text: text}}}, now)
 	case "ask":
 		m.Checked(Condition{Question: statement(text)}, now)
 	case "applied":

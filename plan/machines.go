@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -113,7 +112,7 @@ func (m *machines) checkReady(ctx context.Context) Condition {
 	if m.due != StepStart && slices.ContainsFunc(list, func(s *Restore) bool { return !s.Guest.Ready }) {
 		return Condition{Text: "the machines are not started", Change: "start " + words.Join(m.startOrder(), ", ")}
 	}
-	var reasons []string
+	var reasons []words.Message
 	progressed := false
 	for _, s := range list {
 		if task := m.task(*s); task != nil && task.Boot != nil && !s.Guest.Ready {
@@ -130,25 +129,27 @@ func (m *machines) checkReady(ctx context.Context) Condition {
 	ready := slices.DeleteFunc(slices.Clone(list), func(s *Restore) bool { return !s.Guest.Ready })
 	count := fmt.Sprintf("%d of %s %s ready at %s", len(ready), words.Count(len(list), "machine"), words.Plural(cmp.Or(len(ready), len(list)), "is", "are"), m.nodes(list))
 	if len(ready) < len(list) {
-		return Condition{Text: count + ": " + strings.Join(reasons, "; "), restores: all, progressed: progressed}
+		c := unmet(preceded(count, reasons), "", "")
+		c.restores, c.progressed = all, progressed
+		return c
 	}
 	return Condition{Met: true, Text: fmt.Sprintf("%s (%s)%s", count, words.Join(m.startOrder(), ", "), m.dependence(list)), restores: all}
 }
 
 // unready returns the reason why a machine whose start is ordered is not ready.
-func (m *machines) unready(s *Restore, status policy.Status) string {
+func (m *machines) unready(s *Restore, status policy.Status) words.Message {
 	node, task := m.node(s), m.task(*s)
 	switch export, depends := m.export(*s); {
 	case !reachable(status, node):
-		return fmt.Sprintf("%s: node %s is unreachable: run systemctl start pharos on its host", s.Dataset, node)
+		return unreachableNode(node).Of(s.Dataset)
 	case task != nil && task.Error != "":
-		return s.Dataset + ": " + words.OneLine(task.Error)
+		return words.Message{Text: s.Dataset + " does not start", Error: words.OneLine(task.Error)}
 	case task == nil || task.Boot == nil:
-		return fmt.Sprintf("%s: node %s has not started it yet", s.Dataset, node)
+		return words.Plainf("%s: node %s has not started it yet", s.Dataset, node)
 	case depends && export.Error != "":
-		return s.Dataset + " " + export.Text()
+		return export.Message(s.Dataset)
 	}
-	return s.Dataset + " has started" + words.Prefix(": ", words.OneLine(task.Boot.Waiting))
+	return words.Plain(words.OneLine(task.Boot.Waiting)).Of(s.Dataset + " has started")
 }
 
 // dependence names the stores from which machines still read, or is "".
@@ -211,15 +212,15 @@ func readsFromStore(at restorer.Status) bool {
 // checkLocal is met if no machine needs the store any longer.
 func (m *machines) checkLocal(context.Context) Condition {
 	_, list := m.guests()
-	var reasons []string
+	var reasons []words.Message
 	for _, s := range list {
 		switch export, depends := m.export(*s); {
 		case m.owns == nil:
 			return Condition{Text: "the disks are not copied"}
 		case depends:
-			reasons = append(reasons, s.Dataset+" "+export.Text())
+			reasons = append(reasons, export.Message(s.Dataset))
 		case m.copiesDisks(*s):
-			reasons = append(reasons, fmt.Sprintf("%s: node %s does not report its disks", s.Dataset, m.node(s)))
+			reasons = append(reasons, words.Plainf("%s: node %s does not report its disks", s.Dataset, m.node(s)))
 		}
 	}
 	return unmet(reasons, "all disks are local", "")

@@ -132,19 +132,19 @@ func (h hosts) doubts(s *Restore) (list []Statement) {
 	return list
 }
 
-// pending returns the reason why a hypervisor has not completed an order, or "" if all that answer have.
-func (h hosts) pending(run string, do fencer.Action) string {
+// pending returns the reason why a hypervisor has not completed an order, or the zero value if all that answer have.
+func (h hosts) pending(run string, do fencer.Action) words.Message {
 	for _, r := range h.answering {
 		switch {
 		case r.Run != run || r.Do != do:
-			return fmt.Sprintf("%s: node %s has not begun the %s", r.Dataset, r.Node, do)
+			return words.Plainf("%s: node %s has not begun the %s", r.Dataset, r.Node, do)
 		case r.Error != "" && (do == fencer.Restart || !r.Stopped):
-			return fmt.Sprintf("%s on %s: %s", r.Dataset, r.Node, r.Error)
+			return words.Message{Text: fmt.Sprintf("the %s of %s on %s fails", do, r.Dataset, r.Node), Error: r.Error}
 		case do != fencer.Restart && !r.Stopped:
-			return fmt.Sprintf("%s on %s has not shut down: it is %s", r.Dataset, r.Node, r.State)
+			return words.Plainf("%s on %s has not shut down: it is %s", r.Dataset, r.Node, r.State)
 		}
 	}
-	return ""
+	return words.Message{}
 }
 
 // missing returns the reason why the hypervisor that had the machine at the fence does not answer, or "".
@@ -185,7 +185,8 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 	all, list := m.guests()
 	reports, overdue := m.cluster.Guests(), !m.run.Planned() && time.Since(m.stopping) > min(shutdownTimeout, m.plan.Timeout/2)
 	var doubts Question
-	var reasons, running, evidence []string
+	var reasons []words.Message
+	var running, evidence []string
 	for _, name := range order {
 		s := &all[slices.Index(m.run.restoredNames(), name)]
 		h := m.hosts(s, status, reports)
@@ -200,14 +201,14 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 		}
 		reason := h.pending(m.run.ID, s.Guest.Fence)
 		if lost := h.missing(s); lost != "" && m.run.Planned() { // its last recovery point can't be made
-			reason = lost
+			reason = words.Plain(lost)
 		} else {
 			doubts.Statements = append(doubts.Statements, h.doubts(s)...)
 		}
-		if s.Guest.Fence == "" || reason != "" {
+		if s.Guest.Fence == "" || !reason.IsZero() {
 			running = append(running, name)
 		}
-		if s.Guest.Fence != "" && reason != "" {
+		if s.Guest.Fence != "" && !reason.IsZero() {
 			reasons = append(reasons, reason)
 		}
 		evidence = append(evidence, h.evidence(s))
@@ -245,7 +246,8 @@ func (m *machines) restart(ctx context.Context) Condition {
 		return Condition{Text: status.Quorum, Question: &closed}
 	}
 	reports := m.cluster.Guests()
-	var reasons, waiting, evidence []string
+	var reasons []words.Message
+	var waiting, evidence []string
 	for _, name := range m.startOrder() {
 		s := &all[slices.Index(m.run.restoredNames(), name)]
 		if slices.ContainsFunc(list, func(o *Restore) bool { return m.startsAfter(s, o) && slices.Contains(waiting, o.Dataset) }) {
@@ -256,15 +258,15 @@ func (m *machines) restart(ctx context.Context) Condition {
 			m.restarted[name] = time.Now()
 		}
 		h := m.hosts(s, status, reports)
-		now, reason := h.current(), cmp.Or(h.missing(s), h.pending(m.run.ID, fencer.Restart))
-		if reason == "" && now.Unready != "" {
-			reason = fmt.Sprintf("%s on %s is not ready: %s", name, now.Node, now.Unready)
+		now, reason := h.current(), cmp.Or(words.Plain(h.missing(s)), h.pending(m.run.ID, fencer.Restart))
+		if reason.IsZero() && now.Unready != "" {
+			reason = words.Plainf("%s on %s is not ready: %s", name, now.Node, now.Unready)
 		}
 		switch {
-		case reason != "" && time.Since(m.restarted[name]) < bootTimeout:
+		case !reason.IsZero() && time.Since(m.restarted[name]) < bootTimeout:
 			waiting, reasons = append(waiting, name), append(reasons, reason)
-		case reason != "": // the order stays, and the other machines and the hook must not wait for ever
-			evidence = append(evidence, "warning: "+reason)
+		case !reason.IsZero(): // the order stays, and the other machines and the hook must not wait for ever
+			evidence = append(evidence, "warning: "+reason.String())
 		case now.Node != "":
 			evidence = append(evidence, fmt.Sprintf("%s is %s on %s", name, now.State, now.Node))
 		}

@@ -179,7 +179,7 @@ func TestMachinesThereAndBack(t *testing.T) {
 		run := w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.Step == StepProtect && strings.Contains(r.Problem, "vault") })
 		early, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failback})
 		run = w.followUntil(ctx, run, func(r Run) bool { return r.State == Done })
-		texts = slices.Concat(recordTexts(run), early.Obstacles, recordTexts(w.restore(ctx, Request{Kind: Failback})))
+		texts = slices.Concat(recordTexts(run), lines(early.Obstacles), recordTexts(w.restore(ctx, Request{Kind: Failback})))
 	})
 	w.expect(t, texts,
 		"fence ok: web, cache, app accepts no writes at city-a, city-b, web is shut off on edge-a, app is shut off on edge-a, cache is shut off on edge-a",
@@ -270,7 +270,7 @@ func TestUnreachableMachines(t *testing.T) {
 		planned, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 		run = w.restore(ctx, Request{Kind: Failover})
 	})
-	w.expect(t, append(recordTexts(run), planned.Obstacles...), "web: edge-a is unreachable: repair that host; if it is lost, see pharos failover p --dry-run",
+	w.expect(t, append(recordTexts(run), lines(planned.Obstacles)...), "web: edge-a is unreachable: repair that host; if it is lost, see pharos failover p --dry-run",
 		"cache at city-a accepts no writes (edge-a is unreachable since 00:00:", "web by confirmation")
 	if len(run.Confirmed) != 1 {
 		t.Errorf("found %d confirmations, expected 1", len(run.Confirmed))

@@ -301,5 +301,5 @@ func TestRemedy(t *testing.T) {
 		w.locked(func() { w.Commit("remote", false) })
 		f, _ = w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover})
 	})
-	w.expect(t, f.Obstacles, "orders at remote: it has transactions that the primary lacks. It can't catch up from the log of city-a: run rebuild remote city-a")
+	w.expect(t, lines(f.Obstacles), "orders at remote: it has transactions that the primary lacks. It can't catch up from the log of city-a: run rebuild remote city-a")
 }

@@ -1,6 +1,10 @@
 package plan
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
 
 // Option is a command that changes a run in its current state.
 type Option struct {
@@ -57,15 +61,12 @@ func (r *Run) Options() []Option {
 // alternatives returns the end of the message that refuses a command.
 func (r *Run) alternatives() string {
 	if text := r.optionsText(); text != "" {
-		return text
+		return ". " + text
 	}
 	return ". To see its steps: pharos plan status " + r.ID
 }
 
-// optionsText returns a sentence for each option, each after ". ".
-func (r *Run) optionsText() (text string) {
-	for _, o := range r.Options() {
-		text += fmt.Sprintf(". To %s: %s", o.Effect, o.Command)
-	}
-	return text
+// optionsText returns a sentence for each option, without the last period.
+func (r *Run) optionsText() string {
+	return words.Clauses(". ", words.Each(r.Options(), func(o Option) string { return fmt.Sprintf("To %s: %s", o.Effect, o.Command) })...)
 }

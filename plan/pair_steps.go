@@ -8,6 +8,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // A run that promotes a member of a pair hands the database over at the end of its step redirect. The
@@ -128,10 +129,10 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 		return Condition{Text: movedMeanwhile(last)}.tolerated()
 	}
 	if s.target.Err != nil {
-		return Condition{Text: s.target.outage().String()}
+		return failing(s.target.outage().Message(), "")
 	}
 	r.search(ctx, s)
-	var missing []string
+	var missing []words.Message
 	partner := s.partner()
 	for _, m := range s.others {
 		if (m == partner || r.run.Database == "") && !m.RestoreOnly && !r.kept(m) && !m.follows(s.target) {
@@ -150,7 +151,7 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	case err != nil:
 		return unchecked(err)
 	case now.State != register.Free || s.target.State.Required == 0:
-		return Condition{Text: fmt.Sprintf("%s does not wait for %s yet: see pharos databases", s.target, partner.Site)}
+		return failing(words.Message{Text: fmt.Sprintf("%s does not wait for %s yet", s.target, partner.Site), Remedy: "see pharos databases"}, "")
 	}
 	return Condition{Met: true, Text: fmt.Sprintf("%s waits for %s", s.target, partner.Site)}
 }

@@ -331,7 +331,7 @@ func TestSwitchoverNeedsVotersAndAnUndrainedTarget(t *testing.T) {
 			t.Errorf("a failover has the obstacles %q, %v", f.Obstacles, err)
 		}
 		f, _ := r.DryRun(ctx, within(Switchover, "city-b"))
-		return f.Obstacles
+		return lines(f.Obstacles)
 	}, "in mode: observe", "city-b is drained")
 }
 

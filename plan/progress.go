@@ -1,7 +1,10 @@
 package plan
 
 import (
+	"slices"
+
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -38,7 +41,9 @@ func (p *progress) ofCopy(c Condition, job replication.Status, order uint64) Con
 	fails := job.Condition == replication.Failing || job.Previous == replication.Failing
 	c.progressed = p.advanced(taskID{storedAt{job.Dataset, job.Target}, order}, job.DoneBytes+job.DoneObjects, fails)
 	if !c.Met && job.Rate > 0 {
-		c.Text += " (" + job.Text("done") + ")"
+		c.reasons = slices.Clone(c.messages())
+		c.reasons[0].Text += " (" + job.Text("done") + ")"
+		c.Text = words.Line(c.reasons)
 	}
 	return c
 }

@@ -78,6 +78,24 @@ func (s Statement) String() string {
 
 func timeOfDay(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 
+// StatementsIntro precedes the statements of a question.
+const StatementsIntro = "Pharos cannot check the following. Confirm it by phone or on site:"
+
+// QuestionLines returns a question as operators read it: its consequences, and then its numbered statements.
+func QuestionLines(consequences []string, statements []Statement) []string {
+	lines := slices.Clone(consequences)
+	if len(statements) > 0 {
+		lines = append(lines, StatementsIntro)
+	}
+	for i, s := range statements {
+		lines = append(lines, fmt.Sprintf("  %d. %s", i+1, words.OneLine(s.String())))
+	}
+	return lines
+}
+
+// Lines is QuestionLines for the question of one run.
+func (q Question) Lines() []string { return QuestionLines(q.Consequences(), q.Statements) }
+
 // Consequences returns a sentence for each warning, for each loss of data, and for the sites that are declared lost.
 func (q Question) Consequences() []string {
 	list := words.Each(q.Warnings, func(w string) string { return "Warning: " + w })
@@ -175,7 +193,11 @@ func lostChanges(l policy.Loss) string {
 		return "all changes " + after
 	}
 	const planned = "A planned run loses nothing"
-	all, sites := "all changes since "+timeOfDay(l.Since), words.And(l.Sites)
+	since := timeOfDay(l.Since)
+	if l.OtherDay {
+		since = l.Since.UTC().Format(time.DateTime)
+	}
+	all, sites := "all changes since "+since, words.And(l.Sites)
 	goal := GoalText("RPO", l.Measured(), l.Goal)
 	switch l.Condition {
 	case policy.LossSourceFailed:

@@ -132,7 +132,8 @@ func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all 
 			}
 			run.Replaces = append(run.Replaces, other.ID)
 			other.Term, other.Version = other.ownersTerm()+1, 0
-			other.State, other.Problem, other.Ended, other.LowTTL = Replaced, "replaced by "+run.ID, run.Started, false
+			other.State, other.Ended, other.LowTTL = Replaced, run.Started, false
+			other.setProblem(words.Plain("replaced by " + run.ID))
 			if err := storeRecord(ctx, r.cluster, policy.KindRun, other.ID, other, other.rank(), q.Author, q.Reason, false); err != nil {
 				return run, err
 			}
@@ -309,7 +310,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 	case r.Dataset != "" && !r.sameObject(other.Request): // r would leave its other data fenced, even if nobody confirms r
 	case r.inPlace() && other.To != r.To && !other.Blocked.IsZero(): // r would not lift the fences of the other run
 	case back && cancelable && !r.Planned(): // a rollback of r would not lift the fence of the other run
-		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Kind, other.ID, other.To, other.ID)
+		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Verb(), other.ID, other.To, other.ID)
 	case !r.Planned():
 		return nil
 	case back && len(plan.Databases)+len(other.Restores) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):

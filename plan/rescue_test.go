@@ -37,7 +37,7 @@ func TestOnlyVitalObstaclesStopARescue(t *testing.T) {
 			c := x.step(StepCheck).check(ctx)
 			const text = "orders at remote: privilege missing: run GRANT reports"
 			warns := c.Question != nil && slices.Contains(c.Question.Consequences(), "Warning: "+text)
-			if slices.Contains(c.Obstacles, text) != vital || warns == vital {
+			if slices.Contains(lines(c.Obstacles), text) != vital || warns == vital {
 				t.Errorf("vital %t: found %+v", vital, c)
 			}
 		}

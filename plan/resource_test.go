@@ -96,7 +96,7 @@ func TestAnotherResource(t *testing.T) {
 			}
 			var texts []string
 			w := simulate(t, schedule{engine: database.PostgreSQL, faults: tt.faults}, add, func(ctx context.Context, w *world) {
-				if f, err := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover}); !slices.Contains(f.Obstacles, b.obstacle+": start one") {
+				if f, err := w.console().DryRun(ctx, Request{Plan: "p", Kind: Switchover}); !slices.Contains(lines(f.Obstacles), b.obstacle+": start one") {
 					t.Errorf("found the obstacles %q, %v, expected %q", f.Obstacles, err, b.obstacle)
 				}
 				b.obstacle = ""

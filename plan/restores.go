@@ -131,22 +131,22 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		return unchecked(err), nil
 	}
 	all, progressed := slices.Clone(r.run.Restores), false
-	var reasons []string
+	var reasons []words.Message
 	var queued, working bool
 	for i, s := range all {
 		place, _ := r.plan.restorable(s.Dataset).PlaceAt(string(r.run.To))
 		switch task := r.task(s); {
 		case s.Installed:
 		case !reachable(status, place.Node) && !r.latest(s).Installed:
-			reasons = append(reasons, fmt.Sprintf("%s: node %s is unreachable: run systemctl start pharos on its host", s.Dataset, place.Node))
+			reasons = append(reasons, unreachableNode(place.Node).Of(s.Dataset))
 		case task == nil:
-			reasons = append(reasons, fmt.Sprintf("%s: node %s has not begun the restore", s.Dataset, place.Node))
+			reasons = append(reasons, words.Plainf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
 			progressed = r.progress.advanced(taskID{storedAt: storedAt{dataset: s.Dataset}}, task.DoneBytes+task.Steps, task.Failures > 1) || progressed
 			queued, working = queued || task.Queued, working || !task.Queued && task.Phase == restorer.Preparing
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {
-				reasons = append(reasons, fmt.Sprintf("%s on %s: %s", s.Dataset, place.Node, taskText(*task)))
+				reasons = append(reasons, taskState(*task).Of(s.Dataset+" on "+place.Node))
 			}
 		}
 	}
@@ -159,18 +159,22 @@ func reachable(status policy.Status, node string) bool {
 	return slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return string(m.Node) == node && m.Reachable })
 }
 
-func taskText(t restorer.TaskStatus) string {
+func unreachableNode(node string) words.Message {
+	return words.Message{Text: "node " + node + " is unreachable", Remedy: "run systemctl start pharos on its host"}
+}
+
+func taskState(t restorer.TaskStatus) words.Message {
 	switch {
 	case t.Error != "" && t.Rate > 0:
-		return t.Restored() + ", after: " + words.OneLine(t.Error)
+		return words.Message{Text: t.Restored() + ", after a failure", Error: words.OneLine(t.Error)}
 	case t.Error != "":
-		return words.OneLine(t.Error)
+		return words.Message{Text: "the restore fails", Error: words.OneLine(t.Error)}
 	case t.Queued:
-		return fmt.Sprintf("queued: the node restores %d other datasets", replication.MaxRestores)
+		return words.Plainf("queued: the node restores %d other datasets", replication.MaxRestores)
 	case t.Phase != restorer.Preparing:
-		return string(t.Phase)
+		return words.Plain(string(t.Phase))
 	}
-	return t.Restored()
+	return words.Plain(t.Restored())
 }
 
 // checkProtected is met if each restored dataset has a recovery point from its new place.
@@ -224,9 +228,9 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 func (r *restores) pointMade(ctx context.Context, dataset, store string, order uint64) Condition {
 	switch result, err := r.cluster.Replicator.RunResult(ctx, dataset, store, order); {
 	case err != nil:
-		return unchecked(fmt.Errorf("%s: %w", dataset, err))
+		return failing(words.Failure("the backup of "+dataset+" can't be checked", err), "")
 	case !result.Complete:
-		return Condition{Text: fmt.Sprintf("%s has no new recovery point in %s yet%s", dataset, store, words.Prefix(": ", strings.TrimSpace(result.Reason)))}
+		return failing(result.Reason.Of(fmt.Sprintf("%s has no new recovery point in %s yet", dataset, store)), "")
 	}
 	return Condition{Met: true}
 }

@@ -150,12 +150,12 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	a.obstacles = append(a.obstacles, r.run.drillObstacles(r.lastDrill(ctx), r.plan.RollbackAfter)...)
 	all, failedTrials, err := r.tried(ctx, status) // first: a trial renews the facts about its place
 	if err != nil {
-		o := words.NewObstacle(words.OneLine(err.Error()), "see pharos replication status")
+		o := words.Failure("the backups can't be read", err).Until("see pharos replication status")
 		switch refused, named := errors.AsType[*replication.TimeError](err); {
 		case named && refused.Hidden() != nil && r.run.Kind != Failover: // only a failover has --as-of
 			o = words.NewObstacle(refused.Hidden().Error(), "replace the credentials, then run "+refused.Hidden().Command("replication repair"))
 		case named: // it ends with the nearest times
-			o = words.ParseObstacle(o.Cause())
+			o = words.NewObstacle(words.OneLine(err.Error()), "")
 		}
 		a.obstacles = append(a.obstacles, o.VitalIf(true))
 		return a, ctx.Err()
@@ -275,11 +275,8 @@ func (r *restores) obstacles(ctx context.Context, s Restore, status policy.Statu
 		list = append(list, words.NewObstacle(files.Name+" is not copied from there, so its copy would replace the restored files", "see pharos replication status "+files.Name).VitalIf(true))
 	}
 	if at := r.stored(s); r.run.Planned() && slices.Contains([]replication.Condition{replication.Blocked, replication.Failing, replication.Paused}, at.Condition) {
-		cause := fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition)
-		if at.Reason != "" { // such as a refused link in the path of the source
-			cause += " (" + at.Reason + ")"
-		}
-		list = append(list, words.NewObstacle(cause, "see pharos replication status "+d.Name))
+		cause := at.Cause().Of(fmt.Sprintf("its copy in %s is %s, so the last changes would not be stored", s.Store, at.Condition))
+		list = append(list, cause.Until("see pharos replication status "+d.Name))
 	}
 	return words.Each(list, func(o words.Obstacle) words.Obstacle { return o.Of(Instance{d.Name, r.run.To}.String()) })
 }

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -89,9 +89,9 @@ func (r *restores) checkSpread(ctx context.Context, at storedAt) Condition {
 	}
 	switch result, err := r.cluster.Replicator.RunResult(ctx, at.dataset, at.store, order); {
 	case err != nil:
-		return unchecked(fmt.Errorf("%s: %w", at.dataset, err))
+		return failing(words.Failure("the copy of "+at.dataset+" can't be checked", err), "")
 	case !result.Complete:
-		return Condition{Text: strings.TrimSuffix(text+": "+strings.TrimSpace(result.Reason), ": ")}
+		return failing(result.Reason.Of(text), "")
 	}
 	return Condition{Met: true}
 }

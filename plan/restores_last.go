@@ -98,13 +98,13 @@ func (r *restores) chooseLastState(ctx context.Context) Condition {
 	if err != nil {
 		return unchecked(err)
 	}
-	var reasons []string
+	var reasons []words.Message
 	for _, s := range all {
 		switch {
 		case s.Database == "" && !made[storedAt{s.Dataset, s.Store}]:
-			reasons = append(reasons, fmt.Sprintf("%s has no new recovery point in %s yet", s.Dataset, s.Store))
+			reasons = append(reasons, words.Plainf("%s has no new recovery point in %s yet", s.Dataset, s.Store))
 		case s.Database != "" && !r.last.logComplete(s.Choice):
-			reasons = append(reasons, fmt.Sprintf("the log of %s is stored up to %s, expected a time after the fence", s.Database, timeOfDay(s.Until)))
+			reasons = append(reasons, words.Plainf("the log of %s is stored up to %s, expected a time after the fence", s.Database, timeOfDay(s.Until)))
 		}
 	}
 	if len(reasons) > 0 {

@@ -175,7 +175,7 @@ func (w *world) followUntil(ctx context.Context, run Run, until func(Run) bool) 
 
 // TestTimeoutWithoutProgress lets a long restore finish, and pauses one that fails again and again.
 func TestTimeoutWithoutProgress(t *testing.T) {
-	for damaged, want := range map[bool]string{false: "done: ", true: "paused: uploads on edge-r2: a block is damaged"} {
+	for damaged, want := range map[bool]string{false: "done: ", true: "paused: uploads on edge-r2: the restore fails: a block is damaged"} {
 		var run Run
 		w := simulate(t, schedule{engine: database.MariaDB}, withFiles, func(ctx context.Context, w *world) {
 			w.locked(func() { w.vault.takes, w.vault.damaged = w.plan.Timeout*3/2, damaged })

@@ -69,7 +69,7 @@ func (r *restores) try(ctx context.Context, all []Restore, status policy.Status)
 			continue
 		}
 		place, _ := r.plan.restorable(all[i].Dataset).PlaceAt(string(r.run.To))
-		o := words.NewObstacle(fmt.Sprintf("node %s can't restore that state (%v)", place.Node, err), "remove the cause, or name an earlier time with --at").VitalIf(true)
+		o := words.Failure("node "+place.Node+" can't restore that state", err).Until("remove the cause, or name an earlier time with --at").VitalIf(true)
 		if errors.Is(err, restorer.ErrNoAnswer) { // a rescue has nothing to lose, but a restore in place stops production
 			o = words.NewObstacle(fmt.Sprintf("node %s was asked to open that state, but %v", place.Node, err), "see its log, and pharos cluster status").VitalIf(r.run.inPlace())
 		}

@@ -130,7 +130,7 @@ func TestRivalOfTheReplica(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				overviews := w.node("edge-b").process.overviews()
 				for _, a := range promotion.Alarms(overviews, time.Now()) {
-					texts = append(texts, a.Headline()+": "+a.Detail)
+					texts = append(texts, a.Headline()+". "+a.Remedy)
 				}
 				return append(texts, overviews[0].PrimaryText(time.Time.String))
 			}, tt.text)

@@ -133,11 +133,12 @@ type Run struct {
 	Command policy.Stamp `json:"command,omitzero"` // newest command that was carried out
 
 	// Sequence has all steps of the run, in order. The first step only checks, and changes nothing.
-	Sequence []Step       `json:"sequence"`
-	State    State        `json:"state"`
-	Step     Step         `json:"step"`              // the current step, or the last step
-	Problem  string       `json:"problem,omitempty"` // reason why the current condition is not met, or the run ended early
-	Steps    []StepRecord `json:"steps"`             // steps that have begun, in order
+	Sequence []Step          `json:"sequence"`
+	State    State           `json:"state"`
+	Step     Step            `json:"step"`              // the current step, or the last step
+	Problem  string          `json:"problem,omitempty"` // reason why the current condition is not met, or the run ended early
+	Reasons  []words.Message `json:"reasons,omitempty"` // the parts of Problem: see Messages
+	Steps    []StepRecord    `json:"steps"`             // steps that have begun, in order
 	// Question is set while the run waits for a confirmation.
 	Question  *Question      `json:"question,omitempty"`
 	Confirmed []Confirmation `json:"confirmed,omitempty"`
@@ -362,4 +363,20 @@ func (r *Run) Duration() time.Duration {
 		return 0
 	}
 	return r.Moved.Sub(from) + r.Outage.TTL
+}
+
+// Messages returns the parts of Problem, nil if there is none.
+func (r *Run) Messages() []words.Message {
+	if r.Reasons == nil && r.Problem != "" {
+		return []words.Message{words.Plain(r.Problem)}
+	}
+	return r.Reasons
+}
+
+// setProblem replaces the problem of the run. Without reasons, the run has none.
+func (r *Run) setProblem(reasons ...words.Message) {
+	r.Problem, r.Reasons = words.Line(reasons), reasons
+	if len(reasons) == 0 || len(reasons) == 1 && reasons[0] == words.Plain(r.Problem) { // the record need not have it twice
+		r.Reasons = nil
+	}
 }

@@ -252,7 +252,7 @@ func (r *Runner) dryExecution(plan Plan, run *Run) *execution {
 func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	all, err := readRecords(ctx, r.cluster)
 	if later := all.replacement(m.ID); later != "" && !m.State.Final() {
-		m.end(Replaced, "replaced by "+later, time.Now())
+		m.end(Replaced, only("replaced by "+later), time.Now())
 		return
 	}
 	if r.hasUnrecordedHold(&m.Run, plan) {

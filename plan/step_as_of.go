@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // asOfStep records that a run reads former versions. Earlier releases ignore Request.AsOf, and would restore from the
@@ -24,10 +26,10 @@ func (s asOfStep) condition() string {
 
 // check is met if the step check has chosen all states from those versions.
 func (s asOfStep) check(context.Context) Condition {
-	var reasons []string
+	var reasons []words.Message
 	for _, r := range s.run.Restores {
 		if r.chosen() && !r.AsOf.Equal(s.run.AsOf) {
-			reasons = append(reasons, "the state of "+r.Dataset+" is from other versions: abort the run, and start it again")
+			reasons = append(reasons, words.Message{Text: "the state of " + r.Dataset + " is from other versions", Remedy: "abort the run, and start it again"})
 		}
 	}
 	return unmet(reasons, s.condition(), "")

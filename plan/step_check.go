@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -47,8 +48,13 @@ func (s checkStep) check(ctx context.Context) Condition {
 	obstacles, warnings := s.run.weigh(all)
 	found.warnings = slices.Concat(warnings, found.warnings, s.laterWaits(ctx))
 	if len(obstacles) > 0 {
-		obstacles = words.Unique(obstacles)
-		return Condition{Text: strings.Join(obstacles, "; "), Obstacles: obstacles, Warnings: found.warnings, arrived: arrived}
+		c := unmet(obstacles, "", "")
+		c.Obstacles, c.Warnings, c.arrived = c.reasons, found.warnings, arrived
+		return c
+	}
+	for i, l := range found.question.Losses {
+		otherDay := l.Since.UTC().Format(time.DateOnly) != s.run.Started.UTC().Format(time.DateOnly)
+		found.question.Losses[i].OtherDay = l.OtherDay || otherDay && !l.Since.IsZero()
 	}
 	found.question.Lost = s.redirection(status, true).Lost
 	if s.run.Planned() {
@@ -70,10 +76,10 @@ func (s checkStep) check(ctx context.Context) Condition {
 }
 
 // weigh returns the obstacles that stop a run, and those that are only warnings.
-func (r *Run) weigh(all []words.Obstacle) (obstacles, warnings []string) {
+func (r *Run) weigh(all []words.Obstacle) (obstacles []words.Message, warnings []string) {
 	for _, o := range all {
 		if r.Planned() || o.Vital() {
-			obstacles = append(obstacles, o.String())
+			obstacles = append(obstacles, o.Message())
 		} else {
 			warnings = append(warnings, o.String())
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // shortRound is the length of a round after which the backlog is small.
@@ -49,7 +51,7 @@ func (s prepareStep) check(ctx context.Context) Condition {
 			return Condition{Text: "the backlog is not copied yet", Change: change}
 		}
 		if c := join("", "", s.checkEach(ctx)); !c.Met {
-			return Condition{Text: c.Text, progressed: c.progressed && !r.stagnant} // or the target may never catch up
+			return Condition{Text: c.Text, reasons: c.reasons, progressed: c.progressed && !r.stagnant} // or the target may never catch up
 		}
 		if before, limit := r.last, s.plan.RollbackAfter; !r.end(time.Now(), limit) {
 			if len(s.run.RestoredMachines()) > 0 && limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10 { // disks without bitmaps
@@ -75,12 +77,12 @@ func (s prepareStep) checkAgain(ctx context.Context) Condition {
 		return Condition{Text: fmt.Sprintf("resolvers have answers with the old TTL for another %s", wait.Round(time.Second))}
 	}
 	if c := checkStep(s.work(StepCheck)).check(ctx); !c.Met {
-		return Condition{Text: c.Text, Question: c.Question}
+		return Condition{Text: c.Text, reasons: c.reasons, Question: c.Question}
 	}
 	if len(s.run.Restores) > 0 { // the step start comes later
 		return Condition{Met: true}
 	}
-	return unmet(s.refusedBalancers(ctx), "", "")
+	return unmet(words.Each(s.refusedBalancers(ctx), words.Plain), "", "")
 }
 
 func (s prepareStep) apply(ctx context.Context) error {

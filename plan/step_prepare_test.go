@@ -129,7 +129,7 @@ func TestDryRunSeesRebuild(t *testing.T) {
 		time.Sleep(time.Second)
 		after, _ = w.console().DryRun(ctx, back)
 	})
-	w.expect(t, during.Obstacles, "has not finished the rebuild of orders at city-a: wait for it with pharos plan status p-")
+	w.expect(t, lines(during.Obstacles), "has not finished the rebuild of orders at city-a: wait for it with pharos plan status p-")
 	if refused == nil || len(after.Obstacles) > 0 {
 		t.Errorf("found the error %v, and later the obstacles %q, expected only an error", refused, after.Obstacles)
 	}
@@ -146,10 +146,10 @@ func TestCheckSeesLaterFailures(t *testing.T) {
 		}
 	}
 	for want, cause := range map[string]func(*world, *execution){
-		"plans.p.hooks.fence.undo can't be run (no such file): install continue": func(w *world, _ *execution) { w.missing = "continue" },
-		"192.0.2.3:443 does not accept connections: start that load balancer":    func(_ *world, x *execution) { x.plan.Start = Hook{} },
-		"photos is paused, so it would not be copied back":                       copyState(replication.State{Condition: replication.Paused}),
-		"a copy of photos without changes takes 1m":                              copyState(replication.State{Took: time.Minute}),
+		"plans.p.hooks.fence.undo can't be run: no such file: install continue": func(w *world, _ *execution) { w.missing = "continue" },
+		"192.0.2.3:443 does not accept connections: start that load balancer":   func(_ *world, x *execution) { x.plan.Start = Hook{} },
+		"photos is paused, so it would not be copied back":                      copyState(replication.State{Condition: replication.Paused}),
+		"a copy of photos without changes takes 1m":                             copyState(replication.State{Took: time.Minute}),
 		"edge-a has another configuration and other answers": func(_ *world, x *execution) {
 			state := x.cluster.State
 			x.cluster.State = func(ctx context.Context) (policy.Status, error) {
@@ -163,7 +163,7 @@ func TestCheckSeesLaterFailures(t *testing.T) {
 			for _, kind := range []Kind{Switchover, Failover} {
 				x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: kind}, From: w.plan.From, To: "remote"})
 				cause(w, x)
-				found := strings.Join(x.step(StepCheck).check(ctx).Obstacles, "\n")
+				found := strings.Join(lines(x.step(StepCheck).check(ctx).Obstacles), "\n")
 				if strings.Contains(found, want) != (kind == Switchover) {
 					t.Errorf("%s: found the obstacles %q, expected %q only in a switchover", kind, found, want)
 				}

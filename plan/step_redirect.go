@@ -51,7 +51,8 @@ func (s redirectStep) undeclared(status policy.Status) []policy.SiteID {
 
 // readBack compares the answers of all nodes with those of this node, and names their sites.
 func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condition {
-	var late, unreachable, waiting, exposed, behind []string
+	var late []words.Message
+	var unreachable, waiting, exposed, behind []string
 	for _, m := range status.Members {
 		switch {
 		case !m.Reachable:
@@ -64,7 +65,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 		case s.run.Database != "" && s.waited(StepRedirect, status.Now):
 			behind = append(behind, string(m.Node))
 		default:
-			late = append(late, fmt.Sprintf("%s still has other answers: see pharos cluster status", m.Node))
+			late = append(late, words.Message{Text: string(m.Node) + " still has other answers", Remedy: "see pharos cluster status"})
 		}
 	}
 	beside := s.describe(status, s.besideTarget)
@@ -145,10 +146,10 @@ func (x *execution) lacksChoice(v policy.ServiceStatus) bool {
 }
 
 // describe returns the answered sites of the services that match.
-func (s redirectStep) describe(status policy.Status, match func(policy.ServiceStatus) bool) (list []string) {
+func (s redirectStep) describe(status policy.Status, match func(policy.ServiceStatus) bool) (list []words.Message) {
 	for _, id := range s.plan.Services {
 		if v := service(status, id); match(v) {
-			list = append(list, fmt.Sprintf("%s is answered with %s", id, words.And(answeredSites(v))))
+			list = append(list, words.Plainf("%s is answered with %s", id, words.And(answeredSites(v))))
 		}
 	}
 	return abridge(list)
@@ -166,15 +167,15 @@ func (x *execution) waited(step Step, now time.Time) bool {
 }
 
 // otherAnswers describes the services that are not answered with the target.
-func (x *execution) otherAnswers(status policy.Status) []string {
-	var list []string
+func (x *execution) otherAnswers(status policy.Status) []words.Message {
+	var list []words.Message
 	for _, id := range x.plan.Services {
 		names := answeredElsewhere(status, id, x.run.To)
 		if !x.run.Planned() && service(status, id).ActiveMetro == metro(status, x.run.To) { // a rescue only warns of overrides
 			names = slices.DeleteFunc(names, func(n policy.NameStatus) bool { return n.Override != "" })
 		}
 		if len(names) > 0 {
-			list = append(list, string(id)+" is answered with "+names[0].Answer)
+			list = append(list, words.Plainf("%s is answered with %s", id, names[0].Answer))
 		}
 	}
 	return abridge(list)

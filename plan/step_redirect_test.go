@@ -39,7 +39,7 @@ func TestOverrideIsAnObstacle(t *testing.T) {
 		Failover:  func(context.Context, Redirection) (policy.Preview, error) { return policy.Preview{}, nil },
 		Balancers: func(policy.ServiceID, policy.SiteID) []netip.AddrPort { return nil },
 	}, nil)
-	got := r.ready(t.Context(), Plan{Services: []policy.ServiceID{"shop"}}, Run{Request: Request{Kind: Switchover}, To: "remote"}).Obstacles
+	got := lines(r.ready(t.Context(), Plan{Services: []policy.ServiceID{"shop"}}, Run{Request: Request{Kind: Switchover}, To: "remote"}).Obstacles)
 	if want := "an override answers www.shop.example. with 192.0.2.1 (city-a), also after the run: see pharos override list"; !slices.Equal(got, []string{want}) {
 		t.Errorf("found %q, expected %q", got, want)
 	}

@@ -30,7 +30,7 @@ func (s startStep) check(ctx context.Context) Condition {
 		return c
 	}
 	refused, servesAll := s.tryBalancers(ctx)
-	balancers := unmet(refused, "", "")
+	balancers := unmet(words.Each(refused, words.Plain), "", "")
 	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && servesAll {
 		balancers = balancers.tolerated()
 	}

@@ -29,12 +29,13 @@ func (s verifyStep) check(ctx context.Context) Condition {
 	if len(s.plan.Services) == 0 {
 		return join(s.condition(), ": ", s.checkEach(ctx))
 	}
-	var failed []string
+	var failed []words.Message
 	usable := !s.run.Planned() && s.waited(StepVerify, time.Now())
 	errs := supervise.Map(ctx, maxParallel, s.plan.Services, func(id policy.ServiceID) error { return s.cluster.CheckHealth(ctx, id, s.run.To) })
 	for i, err := range errs {
 		if err != nil {
-			failed = append(failed, fmt.Sprintf("%s at %s: %v: see pharos status %[1]s", s.plan.Services[i], s.run.To, err))
+			id := s.plan.Services[i]
+			failed = append(failed, words.Message{Text: fmt.Sprintf("%s at %s: %v", id, s.run.To, err), Remedy: "see pharos status " + string(id)})
 			usable = usable && errors.Is(err, ErrPartlyHealthy)
 		}
 	}

@@ -100,12 +100,12 @@ func (c Config) standIn(status policy.Status, run *Run) policy.NodeID {
 // RollBackAt makes a node at the source the owner, which only undoes the run. It skips a term, because
 // the first records of the last owner may not have arrived.
 func (m *Machine) RollBackAt(node policy.NodeID, now time.Time) {
-	reason := fmt.Sprintf("%s is unreachable, and no other node at %s could continue the run within %s", m.Owner, m.To, m.rollbackAfter)
+	reasons := only(fmt.Sprintf("%s is unreachable, and no other node at %s could continue the run within %s", m.Owner, m.To, m.rollbackAfter))
 	m.Owner, m.Term, m.Version = node, m.ownersTerm()+2, 0
 	if m.State == RollingBack {
-		reason = m.Problem
+		reasons = m.Messages()
 	}
-	m.rollBack(reason, now)
+	m.rollBack(reasons, now)
 }
 
 // inTheWay reports whether this owner must release its locks, because a node at the source may need them

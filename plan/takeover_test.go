@@ -90,7 +90,7 @@ func TestFenceThatEnds(t *testing.T) {
 		var target *Runner
 		w.locked(func() { target = w.nodes[2].process.runner })
 		for _, a := range w.console().Alarms(ctx) {
-			texts = append(texts, a.Headline())
+			texts = append(texts, a.Headline()+". "+a.Remedy)
 		}
 		if _, err := target.Start(ctx, Request{Plan: "p", Kind: Failover, Reason: "r", DataLoss: true}); err != nil {
 			t.Error(err)

@@ -1,7 +1,10 @@
 package policy
 
 import (
+	"errors"
 	"time"
+
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Severity is the urgency of an alarm, or of the state of a service.
@@ -19,20 +22,53 @@ func (s Severity) Above(other Severity) bool {
 	return s == Critical && other != Critical || s == Warning && other != Critical && other != Warning
 }
 
+// Fault describes a fault. Each text is a clause in lower case, without a final period; only Title
+// must not be empty. Screens choose among the fields, and never take a text apart.
+type Fault struct {
+	Title  string `json:"title"`            // the object and its state: "link dwdm is degraded"
+	Reason string `json:"reason,omitempty"` // the one reason that decides
+	Error  string `json:"error,omitempty"`  // the raw error of a driver, a store or a program
+	Effect string `json:"effect,omitempty"` // on customers or data
+	Detail string `json:"detail,omitempty"` // further facts, which the first screen omits
+}
+
+// Explanation returns all texts except the title as one line.
+func (f Fault) Explanation() string {
+	return words.Clauses("; ", words.Clauses(": ", f.Reason, f.Error), f.Effect, f.Detail)
+}
+
+// Headline returns the title and the explanation as one line.
+func (f Fault) Headline() string { return words.Clauses(": ", f.Title, f.Explanation()) }
+
+// WithError returns the fault with an error. The Problems of a file are in Pharos's own words, so they
+// become the reason.
+func (f Fault) WithError(err error) Fault {
+	if _, own := errors.AsType[Problems](err); own {
+		f.Reason = err.Error()
+	} else {
+		f.Error = err.Error()
+	}
+	return f
+}
+
+// Map returns the fault with each text changed by a function.
+func (f Fault) Map(change func(string) string) Fault {
+	return Fault{Title: change(f.Title), Reason: change(f.Reason), Error: change(f.Error), Effect: change(f.Effect), Detail: change(f.Detail)}
+}
+
+// WithoutError returns the fault in Pharos's own words.
+func (f Fault) WithoutError() Fault {
+	f.Error = ""
+	return f
+}
+
 // AlarmStatus is a fault that a node found at itself, at another node or in a shared object.
 type AlarmStatus struct {
-	Code      AlarmCode `json:"code"`
-	Severity  Severity  `json:"severity"`
-	Cause     string    `json:"cause"` // identifies the object with the fault: "zone/shop.example."
-	Title     string    `json:"title"` // names the object and its state: "link dwdm is degraded"
-	Detail    string    `json:"detail,omitempty"`
-	Separator string    `json:"separator,omitempty"` // see Headline
-	Error     string    `json:"error,omitempty"`     // the part of Detail that is a raw error, if CutError may not recognize it
-	// Reason and Risk are the parts of Detail for the first screen: the one reason that decides, and the data
-	// that the next step may lose. Without Reason, the screen has the first clause of Detail.
-	Reason  string    `json:"reason,omitzero"`
-	Risk    string    `json:"risk,omitzero"`
-	Advice  string    `json:"advice,omitempty"` // next step that is no command, or precedes Command
+	Code     AlarmCode `json:"code"`
+	Severity Severity  `json:"severity"`
+	Cause    string    `json:"cause"` // identifies the object with the fault: "zone/shop.example."
+	Fault
+	Remedy  string    `json:"remedy,omitempty"` // a next step that is no command, or precedes Command
 	Command string    `json:"command"`          // suggested next command; "" if there is none
 	Since   time.Time `json:"since"`            // zero if unknown
 	Stage   int       `json:"stage,omitempty"`  // higher once the fault is worse: receivers are notified again
@@ -48,9 +84,6 @@ type AlarmStatus struct {
 	// Database is set if a run that moves or restores this database causes the fault for a while.
 	Database string `json:"database,omitempty"`
 }
-
-// Headline returns the title and the detail as one line.
-func (a AlarmStatus) Headline() string { return Headline(a.Title, a.Separator, a.Detail) }
 
 // AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.
 type AlarmCode string

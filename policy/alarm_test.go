@@ -31,12 +31,13 @@ func TestAlarmCodesAreDocumented(t *testing.T) {
 }
 
 func TestHeadline(t *testing.T) {
-	for want, a := range map[string]AlarmStatus{
-		"link dwdm down":                  {Title: "link dwdm down", Separator: "; "},
-		"link dwdm down; city-b is up":    {Title: "link dwdm down", Separator: "; ", Detail: "city-b is up"},
-		"link dwdm is degraded: loss 1 %": {Title: "link dwdm is degraded", Detail: "loss 1 %"},
+	for want, f := range map[string]Fault{
+		"link dwdm is down":               {Title: "link dwdm is down"},
+		"link dwdm is degraded: loss 1 %": {Title: "link dwdm is degraded", Reason: "loss 1 %"},
+		"a fails: EOF; no copy":           {Title: "a fails", Error: "EOF", Effect: "no copy"},
+		"a fails: b: EOF; no copy; c too": {Title: "a fails", Reason: "b", Error: "EOF", Effect: "no copy", Detail: "c too"},
 	} {
-		if got := a.Headline(); got != want {
+		if got := f.Headline(); got != want {
 			t.Errorf("found %q, expected %q", got, want)
 		}
 	}

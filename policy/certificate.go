@@ -100,6 +100,7 @@ func CertificateAlarms(file string, chain [][]byte, next string, now time.Time) 
 	}
 	return []AlarmStatus{{
 		Code: AlarmTokenExpiring, Severity: Warning, Cause: "certificate/" + file, Since: e.Since, Stage: int(e.Stage - Expiring),
-		Title: fmt.Sprintf("the certificate %q in %s %s", e.Name, file, e.End()), Advice: "renew it, and " + next,
+		Fault:  Fault{Title: fmt.Sprintf("the certificate %q in %s %s", e.Name, file, e.End())},
+		Remedy: "renew it, and " + next,
 	}}
 }

@@ -230,11 +230,10 @@ type Sent struct {
 	Peak Severity `json:"peak,omitzero"`
 
 	// These fields name the alarm when it is cleared.
-	Code      AlarmCode `json:"code,omitempty"`
-	Severity  Severity  `json:"severity,omitempty"`
-	Title     string    `json:"title,omitempty"`
-	Separator string    `json:"separator,omitempty"`
-	Detail    string    `json:"detail,omitempty"`
+	Code     AlarmCode `json:"code,omitempty"`
+	Severity Severity  `json:"severity,omitempty"`
+	Title    string    `json:"title,omitempty"`
+	Detail   string    `json:"detail,omitempty"` // see Fault.Explanation
 }
 
 // Expired reports whether the entry has an expiry time and now is not before it.

@@ -35,7 +35,7 @@ type Loss struct {
 	// Rest is the loss that remains if the target catches up from the member at Donor; nil if there is no such member.
 	Rest  *Loss  `json:"rest,omitempty"`
 	Donor SiteID `json:"donor,omitempty"`
-	// OtherDay reports that Since of a restore is not on the day of its run, so that texts need the date.
+	// OtherDay reports that Since is not on the day of its run, so that texts need the date.
 	OtherDay bool `json:"other_day,omitempty"`
 	// Hours is the rounded time from Since to the run, if an operator has named an earlier state.
 	Hours int `json:"hours,omitzero"`

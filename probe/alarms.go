@@ -16,9 +16,11 @@ func (p *Prober) Alarms() []policy.AlarmStatus {
 	if errs, since := p.StaleFiles(); len(errs) > 0 {
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmCheckFilesStale, Severity: policy.Warning, Cause: "check-files", Since: since,
-			Title:  "health checks use old certificates, and can't run after a restart",
-			Detail: strings.Join(errs[:min(len(errs), maxNamed)], "; "),
-			Advice: "make these files valid, and readable for the user of the service (no reload needed)",
+			Fault: policy.Fault{
+				Title: "health checks use old certificates, and can't run after a restart",
+				Error: strings.Join(errs[:min(len(errs), maxNamed)], "; "),
+			},
+			Remedy: "make these files valid, and readable for the user of the service (no reload needed)",
 		})
 	}
 	return list
@@ -34,7 +36,7 @@ func blindAlarms(list []Blindness, all bool) []policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes",
-		Title: "this host can't run some of its health checks", Separator: ", ",
+		Fault: policy.Fault{Title: "this host can't run some of its health checks"},
 	}
 	if all {
 		a.Title = "this host can't run any of its health checks"
@@ -54,7 +56,7 @@ func blindAlarms(list []Blindness, all bool) []policy.AlarmStatus {
 	if more := len(list) - maxNamed; more > 0 {
 		named = append(named, fmt.Sprintf("and %d more", more))
 	}
-	a.Detail = "so the state of their targets is frozen: " + strings.Join(named, "; ")
-	a.Advice = strings.Join(advice, "; ")
+	a.Effect, a.Detail = "the state of their targets is frozen", strings.Join(named, "; ")
+	a.Remedy = strings.Join(advice, "; ")
 	return []policy.AlarmStatus{a}
 }

@@ -117,11 +117,12 @@ func ServedAlarms(list []Served, now time.Time) (alarms []policy.AlarmStatus) {
 			continue
 		}
 		a := policy.AlarmStatus{
-			Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "certificate/" + s.Address, Shared: true,
-			Since: worst.Since, Stage: int(worst.Stage - policy.Expiring),
-			Title:  fmt.Sprintf("a certificate of %s at %s expires soon", s.Address, s.Site),
-			Detail: fmt.Sprintf("%.80q %s", worst.Name, worst.End()),
-			Advice: "renew it, and reload the server at that address",
+			Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "certificate/" + s.Address, Shared: true, Since: worst.Since, Stage: int(worst.Stage - policy.Expiring),
+			Fault: policy.Fault{
+				Title:  fmt.Sprintf("a certificate of %s at %s expires soon", s.Address, s.Site),
+				Reason: fmt.Sprintf("%.80q %s", worst.Name, worst.End()),
+			},
+			Remedy: "renew it, and reload the server at that address",
 		}
 		if worst.Stage >= policy.ExpiringSoon {
 			a.Severity = policy.Critical
@@ -131,7 +132,7 @@ func ServedAlarms(list []Served, now time.Time) (alarms []policy.AlarmStatus) {
 		}
 		due := slices.DeleteFunc(slices.Clone(s.Certificates), func(c policy.Certificate) bool { return c.ExpiryAt(now).Stage == policy.NotExpiring })
 		if len(due) > 1 {
-			a.Detail += "; also due: " + words.Count(len(due)-1, "other certificate")
+			a.Detail = "also due: " + words.Count(len(due)-1, "other certificate")
 		}
 		alarms = append(alarms, a)
 	}

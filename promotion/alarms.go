@@ -1,11 +1,14 @@
 package promotion
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Alarms returns an alarm for each obstacle of an automatic failover. While a primary is down, one
@@ -38,16 +41,19 @@ func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
 
 func (o Overview) downAlarm() policy.AlarmStatus {
 	a := policy.AlarmStatus{
-		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Database: o.Database, Since: o.Down, Command: o.Command(),
-		Title:  o.outageText() + ", and no member can be promoted automatically",
-		Detail: o.reasons(), Reason: o.decisiveReason(), Advice: o.downAdvice(),
+		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Database: o.Database, Since: o.Down,
+		Fault:   policy.Fault{Title: o.outageText() + ", and no member can be promoted automatically"},
+		Remedy:  o.downAdvice(),
+		Command: o.Command(),
 	}
+	reasons := o.reasons()
 	if o.Outage == NotPromoted {
 		a.Title = o.outageText() + ", and accepts no writes"
 	}
+	a.Reason, reasons[0].Text = reasons[0].Text, ""
+	a.Detail, a.Error = words.Briefs(reasons), words.Errors(reasons)
 	if a.Command != "" {
-		a.Risk = o.LossText(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
-		a.Detail += ". " + a.Risk
+		a.Effect = o.loss(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
 	}
 	return a
 }
@@ -73,7 +79,7 @@ func (o Overview) downAdvice() string {
 	case o.Target == o.Primary:
 		return fmt.Sprintf("repair %s or the nodes. Or make sure that no other member accepts writes, and let %s run alone", other, o.Primary)
 	case o.Outage == Behind, o.Outage == Blocked:
-		return fmt.Sprintf("%s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
+		return fmt.Sprintf("the server at %s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
 	}
 	return "repair the primary to lose nothing, or accept the loss and promote " + string(other)
 }
@@ -82,8 +88,8 @@ func (o Overview) downAdvice() string {
 func (o Overview) dependencies(b Obstacle) []policy.SiteID {
 	switch b.Reason {
 	case RunsAlone:
-		return []policy.SiteID{o.other(b.Site)}
-	case ReplicaDown, Restarted:
+		return slices.DeleteFunc(slices.Clone(o.Pair), func(site policy.SiteID) bool { return site == b.Site })
+	case ReplicaDown, Restarted, Incomplete:
 		return []policy.SiteID{b.Site}
 	case FewVoters:
 		return []policy.SiteID{b.Missing}
@@ -94,28 +100,37 @@ func (o Overview) dependencies(b Obstacle) []policy.SiteID {
 }
 
 func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
+	reason := o.reason(b)
 	a := policy.AlarmStatus{
 		Code: policy.AlarmFailoverImpossible, Severity: policy.Warning, Cause: "failover/" + string(b.Reason), Since: b.Since,
-		Title: "automatic failover is not possible", Detail: o.reason(b), Advice: "it is possible again when " + o.remedy(b),
+		Fault: policy.Fault{
+			Title:  "automatic failover is not possible",
+			Reason: reason.Text,
+			Error:  reason.Error,
+		},
+		Remedy: cmp.Or(b.Remedy, "it is possible again when "+o.end(b)),
 	}
 	a.DependsOn, a.Database = o.dependencies(b), o.Database
 	switch b.Reason {
 	case RunsAlone:
-		a.Code, a.Detail = policy.AlarmRunsAlone, b.Detail
+		a.Code, a.Reason = policy.AlarmRunsAlone, b.Detail
 		a.Title, _ = o.describe(b)
-		a.Advice = "automatic failover is possible again when " + o.remedy(b)
+		a.Remedy = cmp.Or(b.Remedy, "automatic failover is possible again when "+o.end(b))
 	case Errant:
 		a.Code, a.Severity, a.Title = policy.AlarmLostTransactions, policy.Critical, "both members have acknowledged commits that the other lacks"
 	case TooOften:
 		a.Code = policy.AlarmFailoverLimit
-		a.Advice = fmt.Sprintf("find the cause of the failures. If the primary fails again, run pharos databases failover %s --to %s", o.Database, o.other(o.Primary))
+		a.Remedy = "find the cause of the failures"
+		if other := o.other(o.Primary); other != "" {
+			a.Remedy += fmt.Sprintf(". If the primary fails again, run pharos databases failover %s --to %s", o.Database, other)
+		}
 	case Setting:
 		a.Cause += "/" + string(b.Site)
 	case HeldByRun:
 		a.Command = "pharos plan status"
 	case UnknownRun: // only the replacement of a primary that is down does not wait for it
 		a.Title = "the primary can't be opened or run alone automatically"
-		a.Advice = "make sure that no node executes that run, and that no other member accepts writes. Then end the hold"
+		a.Remedy = "make sure that no node executes that run, and that no other member accepts writes. Then end the hold"
 		a.Command = replicaset.FailoverCommand(o.Database, o.Primary)
 	case NoMajority:
 		a.Command = "pharos cluster status"

@@ -2,7 +2,9 @@ package promotion
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,11 +69,13 @@ func TestEachObstacleRaisesOneAlarm(t *testing.T) {
 func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 	s := Status{Alone: "a", InSync: secondsAgo(300), Down: secondsAgo(20), Obstacles: []Obstacle{lasting(RunsAlone, "a"), lasting(NotInSyncLately, "")}}
 	want := []policy.AlarmStatus{{
-		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "database/orders/down", Shared: true, Since: s.Down,
-		Title:  "database orders: the primary at a is down, and no member can be promoted automatically",
-		Detail: "a ran alone. Possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
-		Reason: "a ran alone", Risk: "Possible loss at b: all changes since 2026-03-01 03:14:59 UTC", Database: "orders",
-		Advice:  "repair the primary to lose nothing, or accept the loss and promote b",
+		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "database/orders/down", Shared: true, Since: s.Down, Database: "orders",
+		Fault: policy.Fault{
+			Title:  "database orders: the primary at a is down, and no member can be promoted automatically",
+			Reason: "a ran alone",
+			Effect: "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
+		},
+		Remedy:  "repair the primary to lose nothing, or accept the loss and promote b",
 		Command: `pharos databases failover orders --to b --reason "…"`,
 	}}
 	o := overviewOf(s, lag.Member{Site: "b", CompleteTo: secondsAgo(301)})
@@ -82,7 +86,7 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 		t.Errorf("the loss begins at %v, expected the earlier time %v", got, s.InSync)
 	}
 	s.Obstacles = append(s.Obstacles, lasting(ReplicaDown, "b"))
-	if got := Alarms([]Overview{overviewOf(s)}, shownAt)[0]; got.Command != "pharos databases orders" || got.Detail != "a ran alone; the replica at b does not answer" {
+	if got := Alarms([]Overview{overviewOf(s)}, shownAt)[0]; got.Command != "pharos databases orders" || got.Explanation() != "the replica at b does not answer; a ran alone" {
 		t.Errorf("found %+v, expected no promotion of a member that is down", got)
 	}
 }
@@ -162,5 +166,39 @@ func TestVotersComplementMeasurements(t *testing.T) {
 		if (Overview{Status: tc.status}).Complement(&d); d.Writes.State != tc.want {
 			t.Errorf("%s: found %s, expected %s", name, d.Writes.State, tc.want)
 		}
+	}
+}
+
+// A plan claims the register for a site outside the pair, which has no other member.
+func TestSentencesHaveNoEmptyNames(t *testing.T) {
+	emptyName := regexp.MustCompile(`  | [.,:;]|--to$|^ | $`)
+	reasons := []Reason{
+		RunsAlone, NeverInSync, NotInSyncLately, Restarted, Incomplete, Diverged, Errant, ReplicaDown, NoMajority,
+		FewVoters, Setting, HeldByRun, UnknownRun, OtherMetro, Observing, TooOften,
+	}
+	for _, primary := range []policy.SiteID{"a", "remote"} {
+		for _, reason := range reasons {
+			site := primary
+			if reason == Errant { // it is always about a replica
+				site = "b"
+			}
+			o := overviewOf(Status{Primary: primary, Obstacles: []Obstacle{lasting(reason, site)}})
+			texts := []string{o.FailoverText()}
+			for _, a := range Alarms([]Overview{o}, shownAt) {
+				texts = append(texts, a.Headline(), a.Remedy, a.Command)
+			}
+			if i := slices.IndexFunc(texts, emptyName.MatchString); i >= 0 {
+				t.Errorf("%s at %s: found %q", reason, primary, texts[i])
+			}
+		}
+	}
+}
+
+func TestReplicaThatNeedsACopyHasNotRestarted(t *testing.T) {
+	v := healthyView()
+	v.diverged = []policy.SiteID{cityB}
+	o := Overview{Status: Status{Primary: cityA, Obstacles: v.obstacles(cityA)}, Pair: []policy.SiteID{cityA, cityB}}
+	if text := o.FailoverText(); strings.Contains(text, "restarted") || !strings.Contains(text, "needs a full copy") {
+		t.Errorf("found %q", text)
 	}
 }

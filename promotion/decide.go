@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -298,47 +299,50 @@ func (v view) replicaDetached(primary policy.SiteID) bool {
 // obstacles returns the reasons why the replica could not be promoted now.
 func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	var list []Obstacle
-	add := func(present bool, reason Reason, site policy.SiteID, detail string) {
+	add := func(present bool, b Obstacle) {
 		if present {
-			list = append(list, Obstacle{Reason: reason, Site: site, Detail: detail})
+			list = append(list, b)
 		}
 	}
 	replica, free := v.failover.Other(primary), v.register.State == register.Free
 	p, r := v.members[primary], v.members[replica]
-	incomplete := v.restarted(replica) || v.lacks(replica) || slices.Contains(v.diverged, replica)
-	add(v.own.Observe, Observing, "", "")
-	add(v.held && v.unknownRun == "", HeldByRun, "", "")
-	add(v.held && v.unknownRun != "", UnknownRun, "", v.unknownRun)
+	incomplete := v.lacks(replica) || slices.Contains(v.diverged, replica)
+	add(v.own.Observe, Obstacle{Reason: Observing})
+	add(v.held && v.unknownRun == "", Obstacle{Reason: HeldByRun})
+	add(v.held && v.unknownRun != "", Obstacle{Reason: UnknownRun, Detail: v.unknownRun})
 	if v.bothAcknowledged(primary) {
-		add(true, Diverged, primary, v.revert(primary).String())
+		add(true, Obstacle{Reason: Diverged, Site: primary, Detail: v.revert(primary).String()})
 	}
-	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), NoMajority, "", "")
-	add(v.register.State == register.Unknown, NeverInSync, "", errorText(cmp.Or(p.err, r.err)))
-	add(v.register.State == register.Claimed, RunsAlone, v.register.Site, "")
-	add(v.ranAlone(primary), RunsAlone, primary, "")
-	add(free && v.inSync > syncExpiry, NotInSyncLately, "", errorText(cmp.Or(p.err, r.err)))
-	add(free && incomplete, Restarted, replica, "")
-	add(replica != "" && !v.answers(replica), ReplicaDown, replica, errorText(r.err))
+	add(!v.anyVoter(func(s sighting) bool { return s.Leader }), Obstacle{Reason: NoMajority})
+	add(v.register.State == register.Unknown, Obstacle{Reason: NeverInSync, Error: errorText(cmp.Or(p.err, r.err))})
+	add(v.register.State == register.Claimed, Obstacle{Reason: RunsAlone, Site: v.register.Site})
+	add(v.ranAlone(primary), Obstacle{Reason: RunsAlone, Site: primary})
+	add(free && v.inSync > syncExpiry, Obstacle{Reason: NotInSyncLately, Error: errorText(cmp.Or(p.err, r.err))})
+	add(free && incomplete, Obstacle{Reason: Incomplete, Site: replica})
+	add(free && !incomplete && v.restarted(replica), Obstacle{Reason: Restarted, Site: replica})
+	add(replica != "" && !v.answers(replica), Obstacle{Reason: ReplicaDown, Site: replica, Error: errorText(r.err)})
 	for _, site := range v.failover.Pair {
-		for _, text := range v.wrongSettings(site) {
-			add(true, Setting, site, text)
+		for _, m := range v.wrongSettings(site) {
+			add(true, Obstacle{Reason: Setting, Site: site, Detail: m.Text, Error: m.Error, Remedy: m.Remedy})
 		}
 	}
 	// A failover without a majority has no hold, and may have given the replica a new primary.
-	add(free && !v.held && v.repointed(replica), Setting, replica, fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address))
-	add(!v.held && v.reassigned(primary), Setting, primary, fmt.Sprintf("it follows %s, and a voter is missing", p.Follows))
-	add(v.promotions >= v.failover.MaxPerHour, TooOften, "", "")
+	repointed := Obstacle{Reason: Setting, Site: replica, Detail: fmt.Sprintf("it follows %s, expected %s", r.Follows, p.address)}
+	reassigned := Obstacle{Reason: Setting, Site: primary, Detail: fmt.Sprintf("it follows %s, and a voter is missing", p.Follows)}
+	add(free && !v.held && v.repointed(replica), repointed)
+	add(!v.held && v.reassigned(primary), reassigned)
+	add(v.promotions >= v.failover.MaxPerHour, Obstacle{Reason: TooOften})
 	return list
 }
 
 // wrongSettings describes the settings of a member that forbid a failover, or names the voter that has read them.
-func (v view) wrongSettings(site policy.SiteID) []string {
+func (v view) wrongSettings(site policy.SiteID) []words.Message {
 	own := v.members[site].pair.Obstacles
 	i := slices.IndexFunc(v.voters, func(n Voter) bool { return v.sightings[n.Name].Members[site].Unfit })
 	if len(own) > 0 || v.own.Members[site].Known || i < 0 {
-		return own
+		return words.Each(own, words.Obstacle.Message)
 	}
-	return []string{fmt.Sprintf("run pharos databases on node %s, which has read it", v.voters[i].Name)}
+	return []words.Message{{Remedy: fmt.Sprintf("run pharos databases on node %s, which has read it", v.voters[i].Name)}}
 }
 
 func errorText(err error) string {

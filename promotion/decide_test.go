@@ -11,6 +11,7 @@ import (
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // healthyView returns the view of the voter at city-b of a pair in sync, with the primary at city-a.
@@ -93,7 +94,9 @@ func TestDecide(t *testing.T) {
 		{"primary not in sync for 61 s", func(v *view) { v.stall(syncExpiry + time.Second) }, "fence city-a | not-in-sync"},
 		{"setting", func(v *view) {
 			v.lose(cityA)
-			v.edit(cityA, func(m *memberView) { m.pair.Obstacles = []string{"synchronous_commit is off"} })
+			v.edit(cityA, func(m *memberView) {
+				m.pair.Obstacles = []words.Obstacle{words.NewObstacle("synchronous_commit is off", "turn it on")}
+			})
 		}, "| setting"},
 		{"setting that another voter has read", func(v *view) {
 			v.lose(cityA)
@@ -118,7 +121,7 @@ func TestDecide(t *testing.T) {
 		{"replica went back, primary down", func(v *view) {
 			v.lose(cityA)
 			v.sightings["r"].Members[cityB] = memberSighting{Known: true, Lacks: true}
-		}, "| replica-restarted"},
+		}, "| replica-incomplete"},
 		{"replica ahead for another voter", func(v *view) { v.stall(2 * time.Second); v.sightings["r"].Members[cityB] = memberSighting{Ahead: true} }, "|"},
 		{"replica promoted by hand, and waits", func(v *view) {
 			v.stall(2 * time.Second)

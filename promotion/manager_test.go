@@ -225,7 +225,7 @@ func TestRevertedReplicaIsNotPromoted(t *testing.T) {
 	simulate(t, "the primary dies before it has caught up", nil, func(w *simulation) {
 		time.Sleep(3 * time.Second)
 		w.after(6*time.Second, func() { w.truncate(cityB); w.stop(cityA) })
-		w.expectObstacle(cityB, Restarted, true)
+		w.expectObstacle(cityB, Incomplete, true)
 		w.expect(0, time.Hour)
 	})
 }

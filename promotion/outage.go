@@ -22,7 +22,10 @@ func (v view) risks(primary policy.SiteID) (list []Obstacle) {
 		list = append(list, Obstacle{Reason: Restarted, Site: primary})
 	}
 	if r := v.members[replica]; r.is(database.Replica) && r.Writable {
-		list = append(list, Obstacle{Reason: Setting, Site: replica, Detail: "the replica accepts writes: run SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE)"})
+		list = append(list, Obstacle{
+			Reason: Setting, Site: replica, Detail: "the replica accepts writes",
+			Remedy: "run SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE)",
+		})
 	}
 	if found := v.errant(replica); found != "" {
 		list = append(list, Obstacle{Reason: Errant, Site: replica, Detail: found})

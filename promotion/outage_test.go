@@ -16,7 +16,7 @@ import (
 func (w *simulation) alarms(node policy.SiteID) (text string) {
 	all := Overviews([]database.Config{w.db}, []Status{w.status(node)}, nil, []lag.Status{{Database: w.db.Name}}, time.Now())
 	for _, a := range Alarms(all, time.Now()) {
-		text += fmt.Sprintf("%s: %s: %s. %s. %s\n", a.Code, a.Title, a.Detail, a.Advice, a.Command)
+		text += fmt.Sprintf("%s: %s. %s. %s\n", a.Code, a.Headline(), a.Remedy, a.Command)
 	}
 	return text
 }
@@ -55,7 +55,7 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 		{"site and majority lost", func(w *simulation) {
 			loseCityA(w)
 			w.kill(remote)
-		}, cityB, []string{down + "city-a is unreachable from here", "Possible loss at city-b: all changes since", "only be cut off", "--to city-b"}},
+		}, cityB, []string{down + "city-a is unreachable from here", "possible loss at city-b: all changes since", "only be cut off", "--to city-b"}},
 		{"site lost, and a voter has no DSN", func(w *simulation) {
 			loseCityA(w)
 			withoutDSN(w)

@@ -191,7 +191,9 @@ func (o Overview) causes() []Obstacle {
 			return o.obstacle(Diverged) != nil || o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
 		case FewVoters:
 			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(NoMajority) != nil
-		case ReplicaDown, Restarted:
+		case RunsAlone: // a plan has claimed a site outside the pair
+			return o.other(b.Site) == "" && o.obstacle(OtherMetro) != nil
+		case ReplicaDown, Restarted, Incomplete:
 			return o.obstacle(RunsAlone) != nil && o.Down.IsZero() || o.obstacle(OtherMetro) != nil
 		}
 		return false

@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -448,25 +449,28 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 			next.Since = last.Obstacles[j].Since
 		}
 		if next.Reason == Errant {
-			next.Detail += ". Copy these changes to the primary, then run " + o.rebuildCommand(v, next.Site)
+			next.Remedy = "copy these changes to the primary, then run " + o.rebuildCommand(v, next.Site)
 		}
 		if next.Reason == RunsAlone {
 			s.Alone = next.Site
 		}
 		if s.Down.IsZero() && (next.Reason == RunsAlone || next.Reason == NeverInSync) {
-			next.Detail = cmp.Or(o.repairError(d), o.replacementAdvice(v, d.primary), next.Detail)
+			failure := cmp.Or(o.repairFailure(d), o.replacementAdvice(v, d.primary))
+			next.Detail, next.Error, next.Remedy = failure.Text, cmp.Or(failure.Error, next.Error), failure.Remedy
 		}
 	}
 	return s
 }
 
-// replacementAdvice returns the next step if a new server may have taken the place of the replica, or "".
-func (o *owner) replacementAdvice(v view, primary policy.SiteID) string {
+// replacementAdvice returns the next step if a new server may have taken the place of the replica, or the zero value.
+func (o *owner) replacementAdvice(v view, primary policy.SiteID) words.Message {
 	site := o.db.Failover.Other(primary)
 	if err := v.members[site].err; database.FaultOf(err) == database.LoginRejected || errors.Is(err, errStranger) {
-		return fmt.Sprintf("%s: %v. If that server has lost its data, run %s", site, err, o.rebuildCommand(v, site))
+		failure := words.Failure(fmt.Sprintf("the server at %s may be a new one", site), err)
+		failure.Remedy = "if that server has lost its data, run " + o.rebuildCommand(v, site)
+		return failure
 	}
-	return ""
+	return words.Message{}
 }
 
 // rebuildCommand returns the command with which an operator replaces all data of a member of the pair.
@@ -476,12 +480,12 @@ func (o *owner) rebuildCommand(v view, site policy.SiteID) string {
 	return strings.Join(replicaset.RebuildProgram(&o.db, site, source), " ")
 }
 
-// repairError returns the reason why this node has failed to bring the pair in sync, or "".
-func (o *owner) repairError(d decision) string {
+// repairFailure returns the reason why this node has failed to bring the pair in sync, or the zero value.
+func (o *owner) repairFailure(d decision) words.Message {
 	for _, a := range d.actions {
 		if o.db.Failover.Other(a.Site) != "" && o.attempts[a].err != nil {
-			return o.attempts[a].err.Error()
+			return words.Failure("the pair can't be brought in sync", o.attempts[a].err)
 		}
 	}
-	return ""
+	return words.Message{}
 }

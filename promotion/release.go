@@ -80,7 +80,7 @@ func (t *task) connectedReplica(ctx context.Context) (database.Condition, error)
 	case c.Role != database.Replica:
 		err = errors.New("the other member is not a replica")
 	case c.Stopped != "":
-		err = errors.New(c.Stopped)
+		err = errors.New(c.Stop().String())
 	}
 	return c, err
 }

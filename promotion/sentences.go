@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database/replicaset"
@@ -34,76 +33,79 @@ func (o Overview) outageText() string {
 	return "the primary" + words.Prefix(" at ", string(o.Primary)) + " " + cmp.Or(state, "is down")
 }
 
-// FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles and their end.
+// FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles and their end,
+// without raw errors: see Errors.
 func (o Overview) FailoverText() string {
 	if o.Possible() {
 		return fmt.Sprintf("Automatic failover to %s is possible now.", o.other(o.Primary))
 	}
-	text := "Automatic failover is not possible now: " + o.reasons() + "."
+	text := "Automatic failover is not possible now: " + words.Briefs(o.reasons()) + "."
 	if causes := o.causes(); len(causes) > 0 && o.Down.IsZero() {
-		text += " It is possible again when " + words.And(slices.Compact(words.Each(causes, o.remedy))) + "."
+		text += " It is possible again when " + words.And(slices.Compact(words.Each(causes, o.end))) + "."
 	}
 	return text
 }
 
-func (o Overview) reasons() string {
-	list := words.Each(o.causes(), o.reason)
-	if o.Outage == Contested {
-		list = append(list, o.Error)
-	} else if o.Error != "" {
-		list = append(list, fmt.Sprintf("the promotion of %s fails: %s", o.target(), o.Error))
-	} else if o.Outage == NotPromoted {
-		list = append(list, fmt.Sprintf("%s is still a replica, and may be applying its log", o.Primary))
+// Errors returns the raw errors of the obstacles, each once.
+func (o Overview) Errors() string { return words.Errors(o.reasons()) }
+
+// reasons returns at least one reason why no member is promoted. The reason that decides comes first.
+func (o Overview) reasons() []words.Message {
+	weight := func(b Obstacle) int { return slices.Index(append(slices.Clone(decisive), b.Reason), b.Reason) }
+	causes := o.causes()
+	slices.SortStableFunc(causes, func(a, b Obstacle) int { return cmp.Compare(weight(a), weight(b)) })
+	list := words.Each(causes, o.reason)
+	switch {
+	case o.Outage == Contested:
+		list = append(list, words.Plain(o.Error))
+	case o.Error != "":
+		list = append(list, words.Message{Text: fmt.Sprintf("the promotion of %s fails", o.target()), Error: o.Error})
+	case o.Outage == NotPromoted:
+		list = append(list, words.Plainf("%s is still a replica, and may be applying its log", o.Primary))
+	case len(list) == 0:
+		list = append(list, words.Plain("no member is known to work as the primary"))
 	}
-	return cmp.Or(strings.Join(list, "; "), "no member is known to work as the primary")
+	return list
 }
 
 // decisive orders the obstacles of a promotion: an operator must first know whether data is at stake, and
 // whether there is a member to promote.
-var decisive = []Reason{Diverged, Errant, HeldByRun, UnknownRun, ReplicaDown, RunsAlone, Restarted, OtherMetro, TooOften, NoMajority}
-
-// decisiveReason returns the first of the reasons why no member is promoted, without errors.
-func (o Overview) decisiveReason() string {
-	causes := o.causes()
-	for _, reason := range decisive {
-		if i := slices.IndexFunc(causes, func(b Obstacle) bool { return b.Reason == reason }); i >= 0 {
-			text, _ := o.describe(causes[i])
-			return text
-		}
-	}
-	return ""
-}
+var decisive = []Reason{Diverged, Errant, HeldByRun, UnknownRun, ReplicaDown, RunsAlone, Incomplete, Restarted, OtherMetro, TooOften, NoMajority}
 
 // reason returns an obstacle in words.
-func (o Overview) reason(b Obstacle) string {
+func (o Overview) reason(b Obstacle) words.Message {
 	text, _ := o.describe(b)
-	return text + words.Prefix(": ", strings.TrimSuffix(b.Detail, "."))
+	return words.Message{Text: words.Clauses(": ", text, b.Detail), Error: b.Error, Remedy: b.Remedy}
 }
 
-// remedy returns the condition that ends an obstacle.
-func (o Overview) remedy(b Obstacle) string {
+// end returns the condition that ends an obstacle.
+func (o Overview) end(b Obstacle) string {
 	_, text := o.describe(b)
 	return text
 }
 
-func (o Overview) describe(b Obstacle) (reason, remedy string) {
+func (o Overview) describe(b Obstacle) (reason, end string) {
 	site := string(b.Site)
 	switch b.Reason {
 	case RunsAlone:
-		remedy = string(o.other(b.Site)) + " is in sync"
+		end = string(o.other(b.Site)) + " is in sync"
 		switch {
+		case o.other(b.Site) == "": // a plan has claimed it
+			return o.describe(Obstacle{Reason: OtherMetro, Site: b.Site})
 		case o.Waits:
-			return fmt.Sprintf("the commits of %s wait for %s (without_replica: wait)", site, o.other(b.Site)), remedy
+			return fmt.Sprintf("the commits of %s wait for %s (without_replica: wait)", site, o.other(b.Site)), end
 		case !o.Down.IsZero():
-			return site + " ran alone", remedy
+			return site + " ran alone", end
 		}
-		return site + " runs alone", remedy
+		return site + " runs alone", end
 	case NeverInSync:
 		return "the pair was never seen in sync", "the pair is in sync"
 	case NotInSyncLately:
 		return "the pair was not seen in sync in the last minute", "the pair is in sync"
 	case Restarted:
 		return "the replica at " + site + " has restarted, and may have deleted confirmed transactions", site + " is in sync"
+	case Incomplete:
+		return "the replica at " + site + " lacks confirmed transactions, or needs a full copy", site + " is in sync"
 	case Diverged:
 		return "both members may have acknowledged commits that the other lacks", "an operator has chosen the data to keep"
 	case Errant:
@@ -147,8 +149,10 @@ func (o Overview) Command() string {
 
 // LossText returns the changes that Command may lose. It names no upper limit, because a primary
 // that is only cut off continues to accept writes.
-func (o Overview) LossText(clock func(time.Time) string) string {
-	text := fmt.Sprintf("Possible loss at %s: ", o.target())
+func (o Overview) LossText(clock func(time.Time) string) string { return words.Capital(o.loss(clock)) }
+
+func (o Overview) loss(clock func(time.Time) string) string {
+	text := fmt.Sprintf("possible loss at %s: ", o.target())
 	if o.obstacle(Diverged) != nil {
 		return text + fmt.Sprintf("the changes that only %s has accepted", o.other(o.target()))
 	}
@@ -161,6 +165,9 @@ func (o Overview) LossText(clock func(time.Time) string) string {
 	text += "all changes since " + clock(o.Complete)
 	if o.obstacle(Restarted) != nil {
 		text += ", and earlier changes that it had not applied before its restart"
+	}
+	if o.obstacle(Incomplete) != nil {
+		text += ", and the earlier changes that it lacks"
 	}
 	return text
 }

@@ -40,7 +40,9 @@ const (
 type Obstacle struct {
 	Reason  Reason        `json:"reason"`
 	Site    policy.SiteID `json:"site,omitempty"`
-	Detail  string        `json:"detail,omitempty" doc:"the error or the setting of a server, with its remedy"`
+	Detail  string        `json:"detail,omitempty" doc:"further facts, such as the wrong setting"`
+	Error   string        `json:"error,omitempty" doc:"the raw error of a server"`
+	Remedy  string        `json:"remedy,omitempty" doc:"the next step, if the obstacle does not end by itself"`
 	Since   time.Time     `json:"since"`
 	Missing policy.SiteID `json:"missing,omitempty" doc:"a site whose voter is unreachable"`
 }
@@ -50,20 +52,21 @@ type Reason string
 
 // The reasons of obstacles.
 const (
-	RunsAlone       Reason = "runs-alone"        // Site acknowledges commits that the other member lacks
-	NeverInSync     Reason = "never-in-sync"     // the register is unknown
-	NotInSyncLately Reason = "not-in-sync"       // the pair was last seen in sync too long ago
-	Restarted       Reason = "replica-restarted" // the replica at Site may have deleted confirmed transactions
-	Diverged        Reason = "diverged"          // the primary at Site went back, and may have acknowledged other commits since
-	Errant          Reason = "errant"            // the replica at Site has acknowledged commits of its own
-	ReplicaDown     Reason = "replica-down"      // the replica at Site does not answer
-	NoMajority      Reason = "no-majority"       // the voters have no leader
-	FewVoters       Reason = "few-voters"        // without those at Site, no majority could find the primary down
-	Setting         Reason = "setting"           // of the server at Site
-	HeldByRun       Reason = "run"               // a run of a plan holds the database
-	UnknownRun      Reason = "unknown-run"       // the same, but the voter has no record of the run in Detail
-	OtherMetro      Reason = "other-metro"       // the primary at Site is not in the pair
-	Observing       Reason = "observe"           // mode: observe
+	RunsAlone       Reason = "runs-alone"         // Site acknowledges commits that the other member lacks
+	NeverInSync     Reason = "never-in-sync"      // the register is unknown
+	NotInSyncLately Reason = "not-in-sync"        // the pair was last seen in sync too long ago
+	Restarted       Reason = "replica-restarted"  // the replica at Site may have deleted confirmed transactions
+	Incomplete      Reason = "replica-incomplete" // the replica at Site lacks confirmed transactions, or needs a full copy
+	Diverged        Reason = "diverged"           // the primary at Site went back, and may have acknowledged other commits since
+	Errant          Reason = "errant"             // the replica at Site has acknowledged commits of its own
+	ReplicaDown     Reason = "replica-down"       // the replica at Site does not answer
+	NoMajority      Reason = "no-majority"        // the voters have no leader
+	FewVoters       Reason = "few-voters"         // without those at Site, no majority could find the primary down
+	Setting         Reason = "setting"            // of the server at Site
+	HeldByRun       Reason = "run"                // a run of a plan holds the database
+	UnknownRun      Reason = "unknown-run"        // the same, but the voter has no record of the run in Detail
+	OtherMetro      Reason = "other-metro"        // the primary at Site is not in the pair
+	Observing       Reason = "observe"            // mode: observe
 	TooOften        Reason = "max-per-hour"
 )
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -55,8 +54,11 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 func (s Status) conflictAlarm() policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmCopyConflicts, Severity: policy.Warning, Shared: true, Stage: 1, Cause: "replication-conflicts/" + s.Dataset,
-		Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
-		Detail: "the site that serves has won, and the other versions are kept", Command: "pharos replication status " + s.Dataset,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
+			Effect: "the site that serves has won, and the other versions are kept",
+		},
+		Command: "pharos replication status " + s.Dataset,
 	}
 }
 
@@ -66,9 +68,13 @@ func (s Status) tablesAlarm() policy.AlarmStatus {
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmCopyUnverified, Stage: 1, Command: "pharos replication run " + s.Dataset,
-		Title: fmt.Sprintf("the base backup of %s in %s may not be exact", s.Dataset, s.Target), Detail: s.TablesAtRisk,
-		Advice: "Let the node use mariadb-backup for MyISAM and Aria, or accept the tables in datasets." + s.Dataset + ".inexact_tables. Then make a base backup",
+		Code: policy.AlarmCopyUnverified, Stage: 1,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("the base backup of %s in %s may not be exact", s.Dataset, s.Target),
+			Reason: s.TablesAtRisk,
+		},
+		Remedy:  "Let the node use mariadb-backup for MyISAM and Aria, or accept the tables in datasets." + s.Dataset + ".inexact_tables. Then make a base backup",
+		Command: "pharos replication run " + s.Dataset,
 	}
 }
 
@@ -80,9 +86,12 @@ func (s Status) credentialsAlarm(now time.Time) policy.AlarmStatus {
 	for _, c := range s.Usage.Credentials {
 		if c.Error != "" && c.Expires.After(now) {
 			return policy.AlarmStatus{
-				Code: policy.AlarmCredentials, Stage: 1, Error: c.Error,
-				Title:  fmt.Sprintf("%s can't renew its credentials for %s", s.Usage.Node, s.Dataset),
-				Detail: fmt.Sprintf("those for the bucket %s expire at %s UTC", c.Bucket, utcSecond(c.Expires)),
+				Code: policy.AlarmCredentials, Stage: 1,
+				Fault: policy.Fault{
+					Title:  fmt.Sprintf("node %s can't renew its credentials for %s", s.Usage.Node, s.Dataset),
+					Error:  c.Error,
+					Effect: fmt.Sprintf("those for the bucket %s expire at %s UTC", c.Bucket, utcSecond(c.Expires)),
+				},
 			}
 		}
 	}
@@ -124,51 +133,61 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 		return s.hiddenAlarm()
 	case s.Condition == Unknown:
 	case result == Blocked && s.Untrusted:
-		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyUntrusted, name+" is blocked", s.Reason, s.BlockedCommand()
+		a.Code, a.Title, a.Reason, a.Command = policy.AlarmCopyUntrusted, name+" is blocked", s.Reason, s.BlockedCommand()
 		a.Stage = 3 // it is also notified if the copy has another alarm already
 		return a
 	case s.Lost:
-		a.Code, a.Severity, a.Title, a.Detail = policy.AlarmPointsLost, policy.Critical, name+" is blocked", lostReason
-		a.Advice = "Mount or repair the store. If they are gone for good, start again with '" + s.AcceptCommand() + "'"
+		a.Code, a.Severity, a.Title, a.Reason = policy.AlarmPointsLost, policy.Critical, name+" is blocked", lostReason
+		a.Remedy = "Mount or repair the store. If they are gone for good, start again with '" + s.AcceptCommand() + "'"
 		if until := s.LockedUntil(); until.After(now) {
-			a.Detail += "; their versions are locked until " + utcSecond(until)
+			a.Detail = "their versions are locked until " + utcSecond(until)
 		}
 		a.Stage = 4
 		return a
 	case result == Blocked:
-		a.Code, a.Title, a.Detail, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
+		a.Code, a.Title, a.Reason, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
-		a.Code, a.Title, a.Detail = policy.AlarmCopyFailing, name+" fails", s.Reason
-		if s.NoPrimary == "" && s.Inexact == "" { // these are Pharos's own words
-			a.Error = s.Reason
+		a.Code, a.Title, a.Error = policy.AlarmCopyFailing, name+" fails", s.Cause().Error
+		if a.Error == "" {
+			a.Reason = s.Reason
 		}
+		a.Effect = "until that is repaired, new changes have no copy there"
 	case !s.LostLog().IsZero():
 		a.Code, a.Title, a.Since = policy.AlarmLogGap, name+": the log of the database has a gap", s.LostLog()
-		a.Separator, a.Detail = " ", "from "+s.LostLog().UTC().Format(time.DateTime)+" on until a new base backup is complete"
+		a.Effect = "no time after " + utcSecond(s.LostLog()) + " UTC can be restored until a new base backup is complete"
 	case s.Missed(now):
-		a.Code, a.Title, a.Separator, a.Since = policy.AlarmCopyLate, name+" is late", " ", s.CompleteTo.Add(s.Goal)
+		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" is late", s.CompleteTo.Add(s.Goal)
 	case !s.firstDue().IsZero() && now.After(s.firstDue()):
 		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" is late", s.firstDue()
-		a.Detail = fmt.Sprintf("no run since %s UTC is complete, and the goal is %s", utcSecond(s.Begun), words.Exact(s.Goal))
+		a.Reason = fmt.Sprintf("no run since %s UTC is complete, and the goal is %s", utcSecond(s.Begun), words.Exact(s.Goal))
 	case !overdue.IsZero() && now.After(overdue):
 		a.Code, a.Title, a.Since = policy.AlarmCopyLate, name+" has missed two runs", overdue
-		a.Detail = "no run that began after " + utcSecond(lastRun) + " UTC is complete"
+		a.Reason = "no run that began after " + utcSecond(lastRun) + " UTC is complete"
 	case s.Unverified != nil:
 		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the last full run could not verify all data", s.Full
-		a.Separator, a.Detail = " ", fmt.Sprintf("(%d failed), so the source or the copy may be damaged", s.Unverified.Count)
+		a.Reason, a.Effect = fmt.Sprintf("%d failed", s.Unverified.Count), "the source or the copy may be damaged"
 	case s.unlisted(now):
 		a.Code, a.Title, a.Since = policy.AlarmCopyUnverified, name+": the versions can't be listed", s.Versions.Listed
-		a.Detail = "an attack on the store would not be noticed: see the log of the node"
+		a.Effect, a.Remedy = "an attack on the store would not be noticed", "see the log of the node"
 	case s.Endangered(now):
-		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s", name, words.Exact(s.Goal))
-		a.Separator, a.Detail = " ", "at the current rate"
+		a.Code, a.Title = policy.AlarmCopyAtRisk, fmt.Sprintf("%s will miss its goal of %s at the current rate", name, words.Exact(s.Goal))
 		a.Stage, a.Since = 0, s.Started // it has not missed its goal yet
 	}
 	if rpo, _ := s.RPO(now); s.Missed(now) {
 		a.Stage = 2
-		a.Detail = strings.TrimSpace(fmt.Sprintf("%s (changes of %s would be lost, the goal is %s)", a.Detail, words.Duration(rpo), words.Exact(s.Goal)))
+		loss := fmt.Sprintf("changes of %s would be lost, the goal is %s", words.Duration(rpo), words.Exact(s.Goal))
+		a.Effect = words.Clauses("; ", a.Effect, loss)
 	}
 	return a
+}
+
+// Cause returns Reason as a message: that of a failing copy is mostly a raw error.
+func (s State) Cause() words.Message {
+	failing := s.Condition == Failing || s.Condition == Copying && s.Previous == Failing
+	if failing && s.NoPrimary == "" && s.Inexact == "" {
+		return words.Message{Text: "the copy fails", Error: s.Reason}
+	}
+	return words.Plain(s.Reason)
 }
 
 // leastGrace is the time for a change of the owner, or a repeated request.
@@ -215,12 +234,17 @@ func (s Status) foreignAlarm() policy.AlarmStatus {
 		return policy.AlarmStatus{}
 	}
 	a := policy.AlarmStatus{
-		Code: policy.AlarmForeignWrites, Stage: 1, Command: s.ReverseCommand(),
-		Title:  fmt.Sprintf("another program wrote to the copy of %s in %s (objects kept: %d)", s.Dataset, s.Target, s.Foreign.Count),
-		Detail: "if the application uses that store now, make it the source",
+		Code: policy.AlarmForeignWrites, Stage: 1,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("another program wrote to the copy of %s in %s", s.Dataset, s.Target),
+			Reason: fmt.Sprintf("objects kept: %d", s.Foreign.Count),
+		},
+		Remedy:  "if the application uses that store now, make it the source",
+		Command: s.ReverseCommand(),
 	}
 	if s.Service != "" {
-		a.Command, a.Detail = "", fmt.Sprintf("%s is served at %s, so these objects are not copied", s.Service, s.SourceSite)
+		a.Command, a.Remedy = "", ""
+		a.Effect = fmt.Sprintf("these objects are not copied, because %s is served at %s", s.Service, s.SourceSite)
 	}
 	return a
 }
@@ -234,11 +258,11 @@ func (s Status) slotAlarm() (a policy.AlarmStatus) {
 	case !s.Slot.Dropped.IsZero():
 		a.Code, a.Stage, a.Since = policy.AlarmLogDropped, 1, s.Slot.Dropped
 		a.Title = fmt.Sprintf("the log of database %s is no longer retained for %s", s.Dataset, s.Target)
-		a.Separator, a.Detail = ", ", "because slot_limit was reached: a new base backup follows when the store is reachable"
+		a.Reason, a.Effect = "slot_limit was reached", "a new base backup follows when the store is reachable"
 	case s.Slot.Retained > s.Slot.Limit/2:
 		a.Code = policy.AlarmLogRetained
 		a.Title = fmt.Sprintf("the server of database %s retains %.1f GiB of log that is not stored in %s", s.Dataset, float64(s.Slot.Retained)/gib, s.Target)
-		a.Detail = fmt.Sprintf("at %.0f GiB it is deleted, and a new base backup is needed", float64(s.Slot.Limit)/gib)
+		a.Effect = fmt.Sprintf("at %.0f GiB it is deleted, and a new base backup is needed", float64(s.Slot.Limit)/gib)
 	}
 	return a
 }

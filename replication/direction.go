@@ -317,9 +317,9 @@ func latest(a, b time.Time) time.Time {
 
 // RunResult is the result of the last complete run of a dataset.
 type RunResult struct {
-	Complete bool   // it started after the order, and all objects are at the target
-	Copied   int64  // objects that it copied, overwrote or deleted
-	Reason   string // why the latest run was not complete
+	Complete bool          // it started after the order, and all objects are at the target
+	Copied   int64         // objects that it copied, overwrote or deleted
+	Reason   words.Message // why the latest run was not complete
 }
 
 // RunNow orders a run to a target and returns the number of the order. The owner then expects another one.
@@ -342,7 +342,7 @@ func (r *Replicator) RunResult(ctx context.Context, dataset, target string, orde
 	}
 	result := RunResult{Complete: s.Complete >= order && s.Restored.IsZero() && s.LostLog().IsZero(), Copied: s.Copied}
 	if !result.Complete {
-		result.Reason = s.Reason
+		result.Reason = s.Cause()
 	}
 	return result, nil
 }

@@ -39,7 +39,7 @@ func TestKilledAgainAndAgain(t *testing.T) {
 			}
 			j, failures := begin()
 			a := j.status().copyAlarm(j.dataset, time.Now())
-			if a.Code != policy.AlarmCopyFailing || !strings.Contains(a.Title, "photos") || !strings.Contains(a.Detail, want) || (failures > 0) != (limit < math.MaxInt64) {
+			if a.Code != policy.AlarmCopyFailing || !strings.Contains(a.Title, "photos") || !strings.Contains(a.Error, want) || (failures > 0) != (limit < math.MaxInt64) {
 				t.Errorf("found %+v and %d failures, expected %q", a, failures, want)
 			}
 			j.markRun(t.Context())()

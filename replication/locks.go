@@ -179,23 +179,22 @@ func (s Status) LockBehind(now time.Time) bool {
 
 // lockAlarm returns the alarm about locks that are shorter or weaker than configured, or the zero value.
 func (s Status) lockAlarm(now time.Time) policy.AlarmStatus {
-	a := policy.AlarmStatus{Code: policy.AlarmLockBehind, Stage: 1, Error: s.Locks.Error}
+	a := policy.AlarmStatus{Code: policy.AlarmLockBehind, Stage: 1, Fault: policy.Fault{Error: s.Locks.Error}}
 	name, until := fmt.Sprintf("recovery points of %s in %s", s.Dataset, s.Target), s.Locks.Until
 	switch {
 	case s.LockBehind(now) && until.After(now):
 		a.Title = fmt.Sprintf("%s are locked for less than %s", name, words.Exact(s.Lock.Period))
-		a.Detail, a.Since = "the first lock ends at "+utcSecond(until), until.Add(-s.Lock.Period)
+		a.Reason, a.Since = "the first lock ends at "+utcSecond(until), until.Add(-s.Lock.Period)
 	case s.LockBehind(now):
-		a.Title, a.Detail, a.Stage = name+" are not locked", "a stolen key could destroy them", 2
+		a.Title, a.Effect, a.Stage = name+" are not locked", "a stolen key could destroy them", 2
 		if !until.IsZero() { // else the lock was just turned on
 			a.Severity, a.Since, a.Stage = policy.Critical, until, 3
 		}
 	case !s.LockedUntil().IsZero() && s.Locks.Governance && !s.Lock.Governance:
-		a.Title, a.Detail = name+" are locked in governance mode", "the node may not change older objects to compliance mode"
-		a.Advice = "See 'From a trial to compliance mode' in docs/locked-copies.md"
+		a.Title, a.Reason = name+" are locked in governance mode", "the node may not change older objects to compliance mode"
+		a.Remedy = "See 'From a trial to compliance mode' in docs/locked-copies.md"
 	default:
 		return policy.AlarmStatus{}
 	}
-	a.Detail = joinReasons(a.Detail, s.Locks.Error)
 	return a
 }

@@ -102,7 +102,7 @@ func TestLockedUntilStaysTrue(t *testing.T) {
 		t.Errorf("found a lock until %s and %+v, expected %s: it is not due", now, s.Locks, first)
 	}
 	rig.state.Lost = true
-	if s := extend(31 * day); !s.LockedUntil().Equal(first) || !strings.Contains(s.copyAlarm(Dataset{}, time.Now()).Detail, utcSecond(first)) {
+	if s := extend(31 * day); !s.LockedUntil().Equal(first) || !strings.Contains(s.copyAlarm(Dataset{}, time.Now()).Explanation(), utcSecond(first)) {
 		t.Errorf("found %+v after a loss, expected %s in the status and the alarm", s.Locks, first)
 	}
 	if s := extend(4 * day); s.LockedUntil().After(time.Now().Add(5 * day)) {

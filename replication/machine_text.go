@@ -79,11 +79,14 @@ func (s Status) missedAlarm() policy.AlarmStatus {
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmChangesMissed, Stage: 1, Since: s.Machine.MissedAt, Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
-		Title: fmt.Sprintf("earlier recovery points of %s may lack changes", s.Dataset),
-		Detail: fmt.Sprintf("the full run of %s UTC found and stored %s that the bitmaps had missed",
-			s.Machine.MissedAt.UTC().Format(time.DateTime), words.Bytes(float64(s.Machine.Missed))),
-		Advice: fmt.Sprintf("Find the program that wrote to the images past QEMU. Then end the alarm with 'pharos replication run %s --full'", s.Dataset),
+		Code: policy.AlarmChangesMissed, Stage: 1, Since: s.Machine.MissedAt,
+		Fault: policy.Fault{
+			Title: fmt.Sprintf("earlier recovery points of %s may lack changes", s.Dataset),
+			Reason: fmt.Sprintf("the full run of %s UTC found and stored %s that the bitmaps had missed",
+				s.Machine.MissedAt.UTC().Format(time.DateTime), words.Bytes(float64(s.Machine.Missed))),
+		},
+		Remedy:  fmt.Sprintf("Find the program that wrote to the images past QEMU. Then end the alarm with 'pharos replication run %s --full'", s.Dataset),
+		Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
 	}
 }
 
@@ -93,9 +96,11 @@ func (c Config) frozenAlarms() (list []policy.AlarmStatus) {
 		if since := machine.FrozenSince(c.ScratchFolder(), name); !since.IsZero() {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmMachineFrozen, Severity: policy.Critical, Stage: 1, Cause: "machine-frozen/" + name, Since: since,
-				Title:   fmt.Sprintf("the file systems of the machine %s may be frozen", name),
-				Detail:  "its guest agent has not confirmed the thaw after a backup, and " + c.Node + " keeps trying",
-				Advice:  "Check that libvirt and the guest agent run. If the guest hangs, restart it",
+				Fault: policy.Fault{
+					Title:  fmt.Sprintf("the file systems of the machine %s may be frozen", name),
+					Reason: "its guest agent has not confirmed the thaw after a backup, and " + c.Node + " keeps trying",
+				},
+				Remedy:  "Check that libvirt and the guest agent run. If the guest hangs, restart it",
 				Command: "virsh domfsthaw " + name,
 			})
 		}

@@ -162,17 +162,20 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 		return policy.AlarmStatus{}
 	}
 	a := policy.AlarmStatus{
-		Code: policy.AlarmPointSuspect, Stage: 1, Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
-		Title:  fmt.Sprintf("the source of %s may be damaged", s.Dataset),
-		Detail: ChangeText(s.Suspect) + ", more than max_change",
-		Advice: "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
+		Code: policy.AlarmPointSuspect, Stage: 1,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("the source of %s may be damaged", s.Dataset),
+			Reason: ChangeText(s.Suspect) + ", more than max_change",
+		},
+		Remedy:  "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
+		Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
 	}
 	if s.Suspect.Inherited {
-		a.Advice = "The good recovery points are kept. The new method can't show a repair: once the data is right, accept it with '" + s.AcceptCommand() + "'"
+		a.Remedy = "The good recovery points are kept. The new method can't show a repair: once the data is right, accept it with '" + s.AcceptCommand() + "'"
 	}
 	if s.Suspect.Replaced {
-		a.Title, a.Detail = fmt.Sprintf("another server has taken the place of %s", s.Dataset), "the new base backup is suspect: "+ChangeText(s.Suspect)
-		a.Advice = "The former server stays the latest state. If the new one has the right data, accept it with '" + s.AcceptCommand() + "'. If not, restore the former one"
+		a.Title, a.Reason = fmt.Sprintf("another server has taken the place of %s", s.Dataset), "the new base backup is suspect: "+ChangeText(s.Suspect)
+		a.Remedy = "The former server stays the latest state. If the new one has the right data, accept it with '" + s.AcceptCommand() + "'. If not, restore the former one"
 	}
 	return a
 }

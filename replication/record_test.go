@@ -123,7 +123,7 @@ func (s *siege) expectBlocked(reason string) {
 	s.t.Helper()
 	time.Sleep(twoRuns)
 	alarms := Alarms(Config{}, s.r.Status(), nil, time.Now())
-	if len(alarms) != 1 || alarms[0].Code != policy.AlarmCopyUntrusted || alarms[0].Command != "pharos replication renew photos" || !strings.Contains(alarms[0].Detail, reason) {
+	if len(alarms) != 1 || alarms[0].Code != policy.AlarmCopyUntrusted || alarms[0].Command != "pharos replication renew photos" || !strings.Contains(alarms[0].Reason, reason) {
 		s.t.Errorf("found the alarms %+v, expected %q", alarms, reason)
 	}
 }

@@ -90,9 +90,13 @@ func (s Status) hiddenAlarm() policy.AlarmStatus {
 		intact = "locked until " + utcSecond(until)
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmPointsHidden, Severity: policy.Critical, Stage: 5, Since: h.Since, Command: h.Command("backup list"),
-		Title: fmt.Sprintf("recovery points of %s in %s were tampered with", s.Dataset, s.Target), Detail: h.Error(),
-		Advice: "The former versions are " + intact + ". Replace the credentials. Backups continue after '" + h.Command("replication repair") + "'",
+		Code: policy.AlarmPointsHidden, Severity: policy.Critical, Stage: 5, Since: h.Since,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("recovery points of %s in %s were tampered with", s.Dataset, s.Target),
+			Reason: h.Error(),
+		},
+		Remedy:  "The former versions are " + intact + ". Replace the credentials. Backups continue after '" + h.Command("replication repair") + "'",
+		Command: h.Command("backup list"),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Alarms returns the alarm of a zone that is not served as configured. overlayErr is the reason why
@@ -18,27 +19,29 @@ func Alarms(z Loaded, overlayErr error, hints []policy.Fault, since time.Time) [
 	name := z.Spec.Name
 	a := policy.AlarmStatus{
 		Severity: policy.Warning, Cause: "zone/" + name, Since: since,
-		Advice: "correct " + z.Spec.File + ", then reload the zone", Command: "pharos zone reload " + name,
+		Remedy:  "correct " + z.Spec.File + ", then reload the zone",
+		Command: "pharos zone reload " + name,
 	}
 	if z.Spec.KeyErr != nil {
-		a.Advice, a.Command = "correct the key, then reload the configuration", "pharos reload"
+		a.Remedy, a.Command = "correct the key, then reload the configuration", "pharos reload"
 	}
 	switch {
 	case z.Zone == nil:
-		a.Code, a.Title, a.Detail = policy.AlarmZoneNotServed, name+" answers SERVFAIL", z.Err.Error()
+		a.Code, a.Title = policy.AlarmZoneNotServed, name+" answers SERVFAIL"
+		a.Fault = a.WithError(z.Err)
 	case overlayErr != nil:
-		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, "names in "+name+" are not steered, or accept no updates", overlayErr.Error()
+		a.Code, a.Title, a.Reason = policy.AlarmZoneNotSteered, "names in "+name+" are not steered, or accept no updates", overlayErr.Error()
 	case len(hints) > 0:
-		a.Code, a.Title, a.Detail = policy.AlarmZoneNotSteered, hints[0].Title, hints[0].Detail
+		a.Code, a.Fault = policy.AlarmZoneNotSteered, hints[0]
 		if len(hints) > 1 {
-			a.Detail += fmt.Sprintf(" (and %d more)", len(hints)-1)
+			a.Detail = "likewise " + words.Count(len(hints)-1, "more name")
 		}
 	default:
 		version := "its last good version"
 		if errors.Is(z.Err, ErrRolledBack) {
 			version = "an earlier version"
 		}
-		a.Code, a.Detail = policy.AlarmZoneOutdated, z.Err.Error()
+		a.Code, a.Fault = policy.AlarmZoneOutdated, a.WithError(z.Err)
 		a.Title = fmt.Sprintf("%s is served from %s (serial %d)", name, version, z.Zone.Serial())
 	}
 	return []policy.AlarmStatus{a}
@@ -55,9 +58,12 @@ func SignatureAlarms(z *Zone, now time.Time) []policy.AlarmStatus {
 		return nil
 	}
 	return []policy.AlarmStatus{{
-		Code: policy.AlarmZoneSignaturesOld, Severity: policy.Critical, Cause: "signatures/" + z.name,
-		Since: signer.Expires().Add(-expiryWarning), Title: "signatures of " + z.name + " are not renewed",
-		Detail: "validating resolvers reject them from " + signer.Expires().Format(time.DateOnly),
-		Advice: "check the clock of this node", Command: "pharos doctor",
+		Code: policy.AlarmZoneSignaturesOld, Severity: policy.Critical, Cause: "signatures/" + z.name, Since: signer.Expires().Add(-expiryWarning),
+		Fault: policy.Fault{
+			Title:  "signatures of " + z.name + " are not renewed",
+			Effect: "validating resolvers reject them from " + signer.Expires().Format(time.DateOnly),
+		},
+		Remedy:  "check the clock of this node",
+		Command: "pharos doctor",
 	}}
 }

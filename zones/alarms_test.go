@@ -15,7 +15,7 @@ func TestAlarms(t *testing.T) {
 		t.Fatal(err)
 	}
 	invalid := errors.New("shop.zone:3: invalid")
-	hint := policy.Fault{Title: "www has hints", Detail: "remove them"}
+	hint := policy.Fault{Title: "www has hints", Effect: "remove them"}
 	for _, tc := range []struct {
 		loaded  Loaded
 		overlay error
@@ -28,7 +28,7 @@ func TestAlarms(t *testing.T) {
 		{loaded: Loaded{Zone: zone, Err: ErrRolledBack}, want: "zone-outdated shop.example. is served from an earlier version (serial 7): " + ErrRolledBack.Error()},
 		{loaded: Loaded{Zone: zone, Err: invalid}, overlay: errors.New("www has a CNAME"), want: "zone-not-steered names in shop.example. are not steered, or accept no updates: www has a CNAME"},
 		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint}, want: "zone-not-steered www has hints: remove them"},
-		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint, hint}, want: "zone-not-steered www has hints: remove them (and 1 more)"},
+		{loaded: Loaded{Zone: zone}, hints: []policy.Fault{hint, hint}, want: "zone-not-steered www has hints: remove them; likewise 1 more name"},
 	} {
 		tc.loaded.Spec.Name = "shop.example."
 		got := ""

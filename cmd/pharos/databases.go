@@ -151,7 +151,7 @@ func memberProblem(m lag.Member, crashUnsafe string, now time.Time) string {
 		}
 	}
 	if m.Stopped != "" {
-		parts = append(parts, m.Stopped)
+		parts = append(parts, words.Clauses(": ", m.Stopped, m.StoppedError))
 	}
 	if m.ReadOnly && m.Role == database.Primary {
 		parts = append(parts, "accepts no writes")

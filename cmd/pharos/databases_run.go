@@ -54,22 +54,11 @@ func (a *app) pairRunCmd(kind plan.Kind, cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// blockedForecast describes the time for which a run within a pair blocks writes; "" for a failover.
-func blockedForecast(f plan.Forecast) string {
-	switch {
-	case f.Kind == plan.Failover:
-		return ""
-	case f.LastRun == "":
-		return fmt.Sprintf("Writes are blocked until the promotion, or until a rollback after %s.", api.Duration(f.Outage))
-	}
-	return fmt.Sprintf("Writes were blocked for %s in %s.", outageText(f.Outage), f.LastRun)
-}
-
 // movedInPair describes the result of a run within a pair.
 func movedInPair(run plan.Run) string {
 	text := fmt.Sprintf("%s: now at %s.", run.Database, run.To)
 	if d := run.BlockedFor(); d > 0 && run.Planned() {
-		text += fmt.Sprintf(" Writes were blocked for %s.", outageText(d))
+		text += fmt.Sprintf(" Writes were blocked for %s.", plan.OutageText(d))
 	}
 	if run.Outage.Waits {
 		text += fmt.Sprintf(" Commits wait until %s is its replica (without_replica: wait).", run.From[0])

@@ -215,7 +215,7 @@ its commands from standard input.`,
 			case a.output == "json":
 				return usagef("-o json is not supported by a shell")
 			case run.Drill == nil:
-				return fmt.Errorf("%s is a %s, expected a drill: see 'pharos plan list'", run.ID, run.Kind)
+				return fmt.Errorf("%s is a %s, expected a drill: see 'pharos plan list'", run.ID, run.Verb())
 			case run.State.Final():
 				return fmt.Errorf("drill %s has ended: start another with 'pharos drill %s --keep 2h'", run.ID, run.Plan)
 			case run.Drill.Result == "" && run.Drill.Restore == 0: // the node still writes there

@@ -16,7 +16,7 @@ func (p *page) groupForecast(g plan.GroupForecast) {
 	p.linef("%s of group %s: %s", words.Capital(string(g.Kind)), g.Plan, words.Count(len(g.Plans), "plan"))
 	t := newTable("", "PLAN", "AFTER", "TO", "READY", "OUTAGE")
 	for _, f := range g.Plans {
-		ready, outage := cs(green, "yes"), outageForecast(f)
+		ready, outage := cs(green, "yes"), f.Expectation()
 		if f.LeftOut != "" {
 			ready, outage = c("left out: "+f.LeftOut), "-"
 		} else if n := len(f.Obstacles); n > 0 {
@@ -90,7 +90,7 @@ func (p *page) groupResults(g plan.GroupRun) {
 			state = c("waits for " + plan.NamePlans(r.Awaits))
 		}
 		if d := r.Duration(); d > 0 {
-			outage = outageText(d) + plan.GoalText("RTO", d, r.Outage.Goal)
+			outage = plan.OutageText(d) + plan.GoalText("RTO", d, r.Outage.Goal)
 		}
 		t.add(c(r.ID), state, c(string(r.Step)), c(outage))
 	}
@@ -149,7 +149,7 @@ func (p *page) groupHead(g plan.GroupRun) {
 	p.linef("%s %s of group %s %s: %s, %s", g.Kind, g.ID, g.Plan, g.Route(), p.paint(bold, string(g.State)), g.Progress())
 	p.linef("Started %s by %s: %s", localTime(g.Started, time.DateTime), g.Author, g.Reason)
 	if !g.Ended.IsZero() {
-		p.linef("Ended %s, after %s", localTime(g.Ended, time.DateTime), outageText(g.Ended.Sub(g.Started)))
+		p.linef("Ended %s, after %s", localTime(g.Ended, time.DateTime), plan.OutageText(g.Ended.Sub(g.Started)))
 	}
 	p.groupResults(g)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -104,6 +103,12 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 		}
 		return mayBeApplied(err)
 	}
+	if r.DryRun && res.Preview.Metro != "" {
+		s, _ := c.Status(ctx) // without it, only this caution is missing
+		if caution := summary.OnlyDNS(s.Decision.Services, r.Key, res.Preview.Metro); caution != "" {
+			res.Preview.Warnings = append(res.Preview.Warnings, caution)
+		}
+	}
 	if err := a.printResult(res, func(p *page) { p.orderResult(r, res) }); err != nil {
 		return err
 	}
@@ -120,33 +125,16 @@ func isPending(err error) bool {
 }
 
 func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
-	for _, c := range res.Preview.Copies {
-		if res.DryRun {
-			p.linef("First copies %s.", c)
-		} else {
-			p.linef("Copied %s.", c)
-		}
-	}
-	for _, s := range res.Preview.Switches {
-		if res.DryRun {
-			p.linef("First switches %s.", s)
-		} else {
-			p.linef("Switched %s.", s)
-		}
+	if res.DryRun {
+		p.lines(summary.Preparations(res.Preview))
+	} else {
+		p.lines(words.Each(res.Preview.Copies, func(c policy.Copy) string { return fmt.Sprintf("Copied %s.", c) }))
+		p.lines(words.Each(res.Preview.Switches, func(s policy.Switch) string { return fmt.Sprintf("Switched %s.", s) }))
 	}
 	p.preview(res.Preview.Names)
-	if res.Preview.Cuts != "" {
-		p.linef("Cuts off %s.", res.Preview.Cuts)
-	}
-	for _, e := range res.Preview.Replaced {
-		if !r.Clear {
-			p.linef("Replaces %s", summary.ReplacedText(e))
-		}
-	}
-	for i, w := range words.Unique(res.Preview.Warnings) {
-		if !slices.Contains(res.Preview.Warnings[:i], w) { // an order for several sites can repeat a warning
-			p.linef("%s %s", p.paint(yellow, "warning:"), w)
-		}
+	p.lines(summary.SideEffects(res.Preview, r.Clear))
+	for _, w := range words.Unique(res.Preview.Warnings) { // an order for several sites can repeat a warning
+		p.linef("%s %s", p.paint(yellow, "warning:"), w)
 	}
 	p.waiting(res.Preview.Waiting)
 	done := summary.Describe(r.Order("")).Done
@@ -179,15 +167,7 @@ func (p *page) approval(preview policy.Preview) {
 // that wait for the same reason are one line.
 func (p *page) waiting(list []policy.PreviewWait) {
 	for _, w := range summary.Waits(list) {
-		subject := "service " + string(w.Services[0]) + " waits"
-		if len(w.Services) > 1 {
-			subject = fmt.Sprintf("%d services wait", len(w.Services))
-		}
-		until := ""
-		if !w.Until.IsZero() {
-			until = ", until " + w.Until.UTC().Format(time.TimeOnly) + " UTC"
-		}
-		p.linef("%s %s to return to %s: %s%s. To return at once:", p.paint(yellow, "note:"), subject, w.Site, w.Why, until)
+		p.linef("%s %s. To return at once:", p.paint(yellow, "note:"), w.Text(time.Now()))
 		p.linef("  → %s", summary.Describe(w.Order()).Command)
 	}
 }

@@ -28,38 +28,25 @@ func (p *page) forecast(f plan.Forecast) {
 		t.add(c(string(s.Step)), c(s.Text), now, c(cmp.Or(s.Now.Change, map[bool]string{false: "wait"}[s.Now.Met])))
 	}
 	p.table(t)
-	var warnings, asked []string
-	var questions []safeText
-	for _, s := range f.Steps {
-		warnings = append(warnings, s.Now.Warnings...)
-		if q := s.Now.Question; q != nil {
-			asked, questions = append(asked, q.Warnings...), append(questions, questionText(*q))
-		}
+	notes := f.Notes()
+	p.lines(notes.Facts)
+	for _, w := range notes.Warnings {
+		p.linef("%s %s", p.paint(yellow, "warning:"), w)
 	}
-	if f.Method != "" && len(questions) == 0 { // a question has it too
-		p.linef("%s", f.Method)
-	}
-	if f.Estimate != nil {
-		p.linef("%s", f.Estimate.String())
-	}
-	for _, w := range words.Unique(warnings) {
-		if !slices.Contains(asked, w) {
-			p.linef("%s %s", p.paint(yellow, "warning:"), w)
-		}
-	}
-	for _, q := range words.Unique(questions) {
-		p.linef("%s", q)
+	for _, q := range notes.Questions {
+		p.linef("%s", questionText(q))
 	}
 	for _, o := range f.Obstacles {
 		p.linef("%s %s", p.paint(red, "obstacle:"), o)
 	}
-	if len(f.Obstacles) == 0 {
-		p.linef("No obstacles.%s%s", words.Prefix(" ", outageForecast(f)), rtoGoal(f.RTO))
-	}
-	if f.Approvals > 0 {
-		p.linef("The run starts only after %d operators have confirmed it.", f.Approvals)
-	}
+	p.lines(f.Verdict())
 	p.linef("%s Nothing was changed.", p.paint(bold, "Dry run."))
+}
+
+func (p *page) lines(texts []string) {
+	for _, text := range texts {
+		p.linef("%s", text)
+	}
 }
 
 // route names the sites of a run.
@@ -68,35 +55,6 @@ func route(q plan.Request, from []policy.SiteID, to policy.SiteID) string {
 		return "at " + string(to)
 	}
 	return fmt.Sprintf("from %s to %s", words.Join(from, ", "), to)
-}
-
-// outageForecast describes the expected outage.
-func outageForecast(f plan.Forecast) string {
-	ttl := fmt.Sprintf("up to %s of DNS TTL", api.Duration(f.TTL))
-	switch {
-	case f.Database != "":
-		return blockedForecast(f)
-	case !f.Failed.IsZero():
-		return fmt.Sprintf("Outage so far: %s.", outageText(f.At.Sub(f.Failed)))
-	case f.Dataset != "":
-		return "" // only its users know whether the present data works
-	case f.Kind == plan.Failover, f.Unplanned:
-		return fmt.Sprintf("Outage so far: unknown. An outage lasts until the end of the run, plus %s.", ttl)
-	case f.Outage == 0:
-		return "No outage expected."
-	case f.LastRun == "" && f.Method != "": // rollback_after ends at the promotion, and the step start follows it
-		return fmt.Sprintf("Expected outage: unknown before the first run, at most %s plus the step start and %s.", api.Duration(f.Outage), ttl)
-	case f.LastRun == "":
-		return fmt.Sprintf("Expected outage: unknown before the first run, at most %s plus %s.", api.Duration(f.Outage), ttl)
-	}
-	return fmt.Sprintf("Expected outage: %s as in %s, plus %s.", outageText(f.Outage), f.LastRun, ttl)
-}
-
-func rtoGoal(d time.Duration) string {
-	if d == 0 {
-		return ""
-	}
-	return " RTO goal: " + api.Duration(d).String() + "."
 }
 
 // openRuns lists the runs that have not ended, in the status.
@@ -114,7 +72,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 		if r.Group != nil {
 			continue
 		}
-		p.linef("  %s is %s in step %s%s", api.RunTitle(r), r.State, r.Step, words.Prefix(": ", r.Problem))
+		p.linef("  %s is %s in step %s%s", api.RunTitle(r), r.State, r.Step, words.Prefix(": ", words.Briefs(r.Messages())))
 		p.linef("    by %s %s: %s", r.Author, ago(now, r.Started), r.Reason)
 		p.linef("    → pharos plan status %s", r.ID)
 	}
@@ -150,7 +108,7 @@ func (p *page) stepOf(column string, s plan.StepRecord) {
 	result := fmt.Sprintf("%-7s", cmp.Or(s.Result, "waiting"))
 	took := "-"
 	if !s.Ended.IsZero() {
-		took = outageText(s.Ended.Sub(s.Started))
+		took = plan.OutageText(s.Ended.Sub(s.Started))
 	}
 	p.linef("%s  %s%-8s  %s  %-6s  %s", localTime(s.Started, time.TimeOnly), column, s.Step, p.paint(styles[s.Result], result), took, s.Evidence)
 }
@@ -164,24 +122,16 @@ func (p *page) options(r plan.Run) {
 	p.table(t)
 }
 
-// outageText returns a duration with tenths of a second below one minute.
-func outageText(d time.Duration) string {
-	if d < time.Minute {
-		return d.Round(100 * time.Millisecond).String()
-	}
-	return words.Duration(d)
-}
-
 func (p *page) movedText(run plan.Run) {
 	text := newSites(run) + ". No outage."
 	switch d := run.Duration(); {
 	case run.Database != "":
 		text = movedInPair(run)
 	case d > 0:
-		text = newSites(run) + ". Outage: " + outageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
+		text = newSites(run) + ". Outage: " + plan.OutageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case !run.Planned() && len(run.Restores) > 0 && !run.Blocked.IsZero(): // no check notices ransomware or a dropped table
 		d = run.Moved.Sub(run.Blocked) + run.Outage.TTL
-		text = newSites(run) + ". Outage since the fence: " + outageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
+		text = newSites(run) + ". Outage since the fence: " + plan.OutageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case run.Dataset != "":
 		text = newSites(run) + "."
 	case !run.Planned():
@@ -317,7 +267,7 @@ func (p *page) report(r plan.Run) {
 	}
 	p.runSteps(r)
 	if !r.Ended.IsZero() {
-		p.linef("Ended %s, after %s%s", localTime(r.Ended, time.DateTime), outageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))
+		p.linef("Ended %s, after %s%s", localTime(r.Ended, time.DateTime), plan.OutageText(r.Ended.Sub(r.Started)), words.Prefix(": ", r.Problem))
 	}
 	if !r.Moved.IsZero() {
 		p.movedText(r)

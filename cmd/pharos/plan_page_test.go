@@ -35,7 +35,7 @@ func TestOutageForecast(t *testing.T) {
 		{"failover", plan.Forecast{Request: plan.Request{Kind: plan.Failover}, TTL: time.Second}, "Outage so far: unknown. An outage lasts until the end of the run, plus up to 1s of DNS TTL."},
 		{"source lost", plan.Forecast{Failed: noon.Add(-time.Hour), At: noon}, "Outage so far: 1h."},
 	} {
-		if got := outageForecast(tt.f); got != tt.want {
+		if got := tt.f.Expectation(); got != tt.want {
 			t.Errorf("%s: found %q, expected %q", tt.name, got, tt.want)
 		}
 	}

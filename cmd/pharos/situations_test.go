@@ -71,7 +71,8 @@ kill -QUIT $(head -1 $PHAROS_DATA_DIR/databases/city-b/data/postmaster.pid)
 	"metro": `
 pharos demo kill city-a city-b
 @both-sites-lost edge-r pharos.failover.to-remote
-pharos failover to-remote --reason "INC-9: flood" --node edge-r </dev/null || true
+mkfifo keyboard
+pharos failover to-remote --reason "INC-9: flood" --node edge-r <>keyboard >/dev/null 2>&1 &
 @failover-waits edge-r confirmation`,
 
 	"failover": `
@@ -81,6 +82,14 @@ pharos demo kill city-a city-b
 @after-failover edge-r declared.lost
 pharos demo revive city-a city-b >/dev/null 2>&1 &
 @city-returns edge-r site.readmit`,
+
+	"away": `
+pharos override set --service shop 192.0.2.99 --unlisted --reason "CHG-203: maintenance page"
+@override-unlisted edge-a overridden,.not.checked
+pharos override clear --service shop
+pharos switchover to-remote --reason "CHG-204: power maintenance"
+pharos demo isolate remote
+@serving-site-cut-off edge-a unreachable.from.here`,
 
 	"links": `
 pharos demo isolate remote

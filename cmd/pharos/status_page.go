@@ -21,7 +21,7 @@ var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!
 // status prints the verdict and the problems first. Healthy services are only counted, so that it fits on a screen.
 func (p *page) status(s api.Status, verbose bool) {
 	now := s.Summary.Now
-	if verbose || len(s.Summary.Cards) == 0 { // a node of release 0.1.0 sends no cards
+	if verbose {
 		for _, card := range s.Summary.Cards {
 			if card.Run != "" {
 				p.card(card, now)
@@ -123,15 +123,15 @@ func (p *page) verdict(s summary.Summary, now time.Time) {
 	if i := slices.IndexFunc(s.Problems, func(problem summary.Problem) bool { return problem.Cause == v.Cause }); i >= 0 {
 		repeated = s.Problems[i]
 	}
-	p.title(levelStyles[v.Level], levelMarks[v.Level]+" "+v.Title, repeated.Separator, v.Explanation, lasting(now, v.Since))
+	p.title(levelStyles[v.Level], levelMarks[v.Level]+" "+v.Title, v.Explanation, lasting(now, v.Since))
 	p.details(v.Text, v.Check, v.Command)
 	p.items(repeated, now)
 	p.rawErrors(repeated)
 }
 
 // title prints the title of a problem. Its explanation follows in the same line only if both fit.
-func (p *page) title(look style, title, separator, explanation, age string) {
-	if both := policy.Headline(title, separator, explanation); p.width == 0 || columns(both+age) <= p.width {
+func (p *page) title(look style, title, explanation, age string) {
+	if both := words.Clauses(": ", title, explanation); p.width == 0 || columns(both+age) <= p.width {
 		title, explanation = both, ""
 	}
 	p.linef("%s%s", p.paint(look, title), age)
@@ -177,10 +177,7 @@ func (p *page) problem(problem summary.Problem, now time.Time) {
 	if problem.Ack != nil {
 		look = dim
 	}
-	if problem.Explanation+problem.Error == "" { // from a node of release 0.1.0, or there is no detail
-		problem.Explanation = problem.Detail
-	}
-	p.title(look, levelMarks[problem.Severity]+" "+problem.Title, problem.Separator, problem.Explanation, lasting(now, problem.Since))
+	p.title(look, levelMarks[problem.Severity]+" "+problem.Title, problem.WithoutError().Explanation(), lasting(now, problem.Since))
 	p.effects(problem.Effects)
 	p.details(problem.Advice, "", problem.CommandText())
 	if a := problem.Ack; a != nil {
@@ -278,6 +275,7 @@ func (p *page) serviceTable(s summary.Summary) {
 				from = append(from, cell.Address+" ("+string(cell.Site)+")")
 			}
 		}
+		from = append(from, svc.Unlisted...)
 		t.add(c(string(svc.Service)), c(svc.NameText()), c(strings.Join(from, ", ")), cs(levelStyles[svc.Level], cmp.Or(svc.Note, "up")))
 	}
 	p.table(t)

@@ -16,6 +16,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 var wrongPlural = regexp.MustCompile(`(^|[ (])1 (session|client|object|file|record|node|site|service|endpoint|zone|name|change|error|warning|obstacle|check|run)s\b`)
@@ -117,7 +118,7 @@ func TestPagesFitEveryWidth(t *testing.T) {
 	for width := leastWidth; width <= 130; width += 10 {
 		var b strings.Builder
 		p := &page{w: &b, width: width, color: true}
-		p.forecast(plan.Forecast{Steps: steps, Obstacles: []string{long + "run " + command}})
+		p.forecast(plan.Forecast{Steps: steps, Obstacles: []words.Message{{Text: long + "run " + command}}})
 		p.report(run)
 		p.run(run)
 		p.plans(api.Plans{Plans: []plan.Overview{{Name: "to-remote", Databases: strings.Fields(long), Datasets: strings.Fields(long)}}})
@@ -134,8 +135,13 @@ func TestPagesFitEveryWidth(t *testing.T) {
 func TestProblemHasItsRawErrorLast(t *testing.T) {
 	var b strings.Builder
 	(&page{w: &b, width: 60}).problem(summary.Problem{
-		Severity: policy.Warning, Title: "A switchover of plan to-remote would fail", Since: noon, Command: "pharos switchover to-remote --dry-run",
-		Explanation: "shopdb at remote does not answer", Error: "dial tcp 10.3.0.5:5432: connect: connection refused",
+		Severity: policy.Warning, Since: noon,
+		Fault: policy.Fault{
+			Title:  "A switchover of plan to-remote would fail",
+			Reason: "shopdb at remote does not answer",
+			Error:  "dial tcp 10.3.0.5:5432: connect: connection refused",
+		},
+		Command: "pharos switchover to-remote --dry-run",
 	}, noon.Add(time.Minute))
 	const want = `! A switchover of plan to-remote would fail  for 1m
   shopdb at remote does not answer

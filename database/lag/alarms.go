@@ -2,10 +2,8 @@ package lag
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -28,7 +26,7 @@ const (
 type PlanState struct {
 	Moving   bool   // an open run moves the database
 	Blocking bool   // that run has not promoted a member yet, so it may block writes
-	Promoted string // sentences about members that were promoted outside a plan, after ". "; or ""
+	Promoted string // the next step for members that were promoted outside a plan; or ""
 	// Absent is the site of a member that an alarm of the automatic failover reports as down or
 	// behind, or "". Its consequences raise no further alarms.
 	Absent string
@@ -42,9 +40,9 @@ type Problems map[string]problem
 
 // problem is a problem of a replica that may end and return.
 type problem struct {
-	since, last time.Time // first and last time at which it was there
-	text        string    // "" if there is no problem
-	ending      bool      // it was not there at the last observation
+	since, last time.Time    // first and last time at which it was there
+	fault       policy.Fault // without a title if there is no problem
+	ending      bool         // it was not there at the last observation
 }
 
 // Alarms returns the alarms of databases, and the value of before for the next call. It is nil in
@@ -106,7 +104,7 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 	if len(primaries) < 2 {
 		return policy.AlarmStatus{}
 	}
-	detail, severity := "so their data diverges", policy.Warning
+	effect, severity := "their data diverges", policy.Warning
 	if plan.Promoted != "" { // no node fences that member
 		severity = policy.Critical
 	}
@@ -114,11 +112,15 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 		if plan.Moving { // the fenced source stays a primary until the last step
 			return policy.AlarmStatus{}
 		}
-		detail = "but at most one of them accepts writes"
+		effect = "at most one of them accepts writes"
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmSeveralPrimaries, Severity: severity, Cause: "primaries",
-		Title: "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries", Separator: ", ", Detail: detail + plan.Promoted,
+		Fault: policy.Fault{
+			Title:  "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries",
+			Effect: effect,
+		},
+		Remedy: plan.Promoted,
 	}
 }
 
@@ -146,20 +148,22 @@ func (recent Problems) closedAlarm(s Status, plan PlanState, now time.Time) poli
 		delete(recent, key)
 		return policy.AlarmStatus{}
 	}
-	text := "all members are replicas. Promote the member with the newest data"
+	fault := policy.Fault{Title: "no reachable member accepts writes", Reason: "all members are replicas"}
+	remedy := "promote the member with the newest data"
 	if primaries := s.Primaries(); len(primaries) > 0 {
-		advice := "Unless a run has replaced it, open it: " + s.OpenAdvice
+		fault.Reason = "the primary in " + words.Join(primaries, " and ") + " is read-only or fenced"
+		remedy = "unless a run has replaced it, open it: " + s.OpenAdvice
 		if plan.Opens {
-			advice = opensAdvice
+			remedy = opensAdvice
 		}
-		text = "the primary in " + words.Join(primaries, " and ") + " is read-only or fenced. " + advice
 	}
-	p := recent.observe(key, text, now, now)
+	p := recent.observe(key, fault, now, now)
 	if now.Sub(p.since) < closedAlarmAfter {
 		return policy.AlarmStatus{}
 	}
 	return policy.AlarmStatus{
-		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Database: s.Database, Since: p.since, Title: "no reachable member accepts writes", Detail: text,
+		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/all", Database: s.Database, Since: p.since,
+		Fault: fault, Remedy: remedy,
 	}
 }
 
@@ -170,8 +174,11 @@ func (s Status) diskAlarm(m Member) policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/disk", Database: s.Database, Since: m.DiskFull,
-		Title: "the disk of the primary at " + m.Site + " is full", Separator: ", ", Detail: "so writes fail as soon as a table must grow",
-		Advice: "make room there, or switch over: this starts no automatic failover",
+		Fault: policy.Fault{
+			Title:  "the disk of the primary at " + m.Site + " is full",
+			Effect: "writes fail as soon as a table must grow",
+		},
+		Remedy: "make room there, or switch over: this starts no automatic failover",
 	}
 }
 
@@ -182,24 +189,33 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 	overdue := unknown && s.RPO > 0 && now.Sub(m.Since) > s.RPO
 	switch {
 	case !m.Unconfirmed.IsZero():
-		a := policy.AlarmStatus{Code: policy.AlarmNotSynchronous, Cause: "sync", Since: m.Unconfirmed, Database: s.Database, Separator: ", "}
-		a.Title, a.Detail = "replication from "+m.Site+" fell back to asynchronous", "so a failover can lose confirmed commits"
+		a := policy.AlarmStatus{Code: policy.AlarmNotSynchronous, Cause: "sync", Since: m.Unconfirmed, Database: s.Database}
+		a.Title, a.Effect = "replication from "+m.Site+" fell back to asynchronous", "a failover can lose confirmed commits"
 		if s.SyncBlocksWrites {
-			a.Title, a.Detail = "too few synchronous replicas confirm the commits of "+m.Site, "so its writes hang"
+			a.Title, a.Effect = "too few synchronous replicas confirm the commits of "+m.Site, "its writes hang"
 		}
 		return a
 	case overdue && m.Role == database.Primary:
 		return policy.AlarmStatus{
 			Code: policy.AlarmPrimaryUnknown, Cause: "primary", Since: m.Since,
-			Title: "the primary in " + m.Site + " is unknown", Separator: " ", Detail: fmt.Sprintf("(%s), and so is the lag of its replicas", m.Reason),
+			Fault: policy.Fault{
+				Title:  "the primary in " + m.Site + " is unknown",
+				Reason: string(m.Reason),
+				Effect: "the lag of its replicas is unknown too",
+			},
 		}
 	case overdue && !primaryFailed:
-		return policy.AlarmStatus{Code: policy.AlarmLagUnknown, Cause: m.Site, Since: m.Since, Title: "the lag of " + m.Site + " is unknown", Detail: string(m.Reason)}
-	case missed.text != "":
-		loss, goal, _ := strings.Cut(missed.text, ", ")
+		return policy.AlarmStatus{
+			Code: policy.AlarmLagUnknown, Cause: m.Site, Since: m.Since,
+			Fault: policy.Fault{
+				Title:  "the lag of " + m.Site + " is unknown",
+				Reason: string(m.Reason),
+			},
+		}
+	case missed.fault.Title != "":
 		return policy.AlarmStatus{
 			Code: policy.AlarmRPOMissed, Cause: m.Site, Since: missed.since, Ending: missed.ending, Stage: 1, // worse than an unknown lag
-			Title: "a failover to " + m.Site + " would lose the changes of " + loss, Separator: ", ", Detail: goal,
+			Fault: missed.fault,
 		}
 	}
 	return policy.AlarmStatus{}
@@ -207,11 +223,14 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 
 // missed returns the problem of a replica whose lag exceeds the RPO.
 func (recent Problems) missed(s Status, m Member, plan PlanState, now time.Time) problem {
-	key, text, since := s.Database+"/"+m.Site, "", now
+	key, since := s.Database+"/"+m.Site, now
+	var fault policy.Fault
 	if s.Missed(m) {
-		text, since = words.Lag(*m.Received)+", the RPO is "+words.Exact(s.RPO), now.Add(s.RPO-*m.Received)
+		fault.Title = "a failover to " + m.Site + " would lose the changes of " + words.Lag(*m.Received)
+		fault.Reason = "the RPO is " + words.Exact(s.RPO)
+		since = now.Add(s.RPO - *m.Received)
 	}
-	p := recent.observe(key, text, since, now)
+	p := recent.observe(key, fault, since, now)
 	if m.Stopped != "" && plan.Moving { // the run rebuilds it, so its lag will not return
 		delete(recent, key)
 	}
@@ -222,10 +241,14 @@ func (recent Problems) missed(s Status, m Member, plan PlanState, now time.Time)
 // time, or the zero value.
 func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time.Time) policy.AlarmStatus {
 	key := s.Database + "/replication/" + m.Site
-	if p := recent.observe(key, m.Stopped, now, now); p.last.Sub(p.since) >= stoppedAlarmAfter {
+	var fault policy.Fault
+	if m.Stopped != "" {
+		fault = policy.Fault{Title: "replication to " + m.Site + " is stopped", Reason: m.Stopped, Error: m.StoppedError}
+	}
+	if p := recent.observe(key, fault, now, now); p.last.Sub(p.since) >= stoppedAlarmAfter {
 		return policy.AlarmStatus{
 			Code: policy.AlarmReplicaStopped, Cause: "replication/" + m.Site, Since: p.since, Ending: p.ending,
-			Title: "replication to " + m.Site + " is stopped", Detail: p.text, DependsOn: s.dependencies(policy.AlarmReplicaStopped, m),
+			Fault: p.fault, DependsOn: s.dependencies(policy.AlarmReplicaStopped, m),
 		}
 	}
 	// Without a primary, no replica is connected. A run of a plan can take hours to rebuild a replica.
@@ -235,18 +258,18 @@ func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time
 	return policy.AlarmStatus{}
 }
 
-// observe records whether a replica has a problem now: text is empty if not. It returns the problem
+// observe records whether a replica has a problem now: fault is zero if not. It returns the problem
 // until it has ended. since is the start of a new problem.
-func (recent Problems) observe(key, text string, since, now time.Time) problem {
+func (recent Problems) observe(key string, fault policy.Fault, since, now time.Time) problem {
 	p := recent[key]
 	if now.Sub(p.last) >= problemPause {
 		p = problem{since: since}
 	}
-	if text != "" {
-		p.last, p.text = now, text
+	if fault.Title != "" {
+		p.last, p.fault = now, fault
 		recent[key] = p
-	} else if p.text != "" {
-		p.text, p.ending = p.text+" (last seen less than a minute ago)", true
+	} else if p.fault.Title != "" {
+		p.fault.Detail, p.ending = "last seen less than a minute ago", true
 	}
 	return p
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func TestAlarms(t *testing.T) {
@@ -30,7 +31,7 @@ func TestAlarms(t *testing.T) {
 		text    string
 	}{
 		{"within the RPO", 5, []Member{primary, replica(4)}, "", time.Time{}, ""},
-		{"beyond the RPO", 5, []Member{primary, replica(12)}, "b", ago(7 * time.Second), "a failover to b would lose the changes of 12.0s, the RPO is 5s"},
+		{"beyond the RPO", 5, []Member{primary, replica(12)}, "b", ago(7 * time.Second), "a failover to b would lose the changes of 12.0s: the RPO is 5s"},
 		{"no RPO", 0, []Member{primary, replica(12), unknown(time.Hour)}, "", time.Time{}, ""},
 		{"unknown for a short time", 5, []Member{primary, unknown(4 * time.Second)}, "", time.Time{}, ""},
 		{"unknown for a long time", 5, []Member{primary, unknown(time.Minute)}, "b", ago(time.Minute), "the lag of b is unknown: unreachable"},
@@ -38,23 +39,23 @@ func TestAlarms(t *testing.T) {
 			"no synchronous replica", 0,
 			[]Member{{Site: "a", Role: database.Primary, Unconfirmed: ago(time.Second)}, replica(0)},
 			"sync", ago(time.Second),
-			"replication from a fell back to asynchronous, so a failover can lose confirmed commits",
+			"replication from a fell back to asynchronous: a failover can lose confirmed commits",
 		},
 		{
 			"primary unknown", 5,
 			[]Member{{Site: "a", Role: database.Primary, Reason: Reason(database.Unreachable), Since: ago(time.Minute)}, unknown(time.Minute)},
-			"primary", ago(time.Minute), "the primary in a is unknown (unreachable), and so is the lag of its replicas",
+			"primary", ago(time.Minute), "the primary in a is unknown: unreachable; the lag of its replicas is unknown too",
 		},
 		{
 			"two primaries", 0,
 			[]Member{primary, {Site: "b", Role: database.Primary}},
 			"primaries",
 			time.Time{},
-			"the servers in a and b are all primaries, so their data diverges. b was promoted outside a plan",
+			"the servers in a and b are all primaries: their data diverges. b was promoted outside a plan",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			alarms, _ := Alarms([]Status{{Database: "orders", RPO: tc.rpo * time.Second, Members: tc.members}}, map[string]PlanState{"orders": {Promoted: ". b was promoted outside a plan"}}, nil, now)
+			alarms, _ := Alarms([]Status{{Database: "orders", RPO: tc.rpo * time.Second, Members: tc.members}}, map[string]PlanState{"orders": {Promoted: "b was promoted outside a plan"}}, nil, now)
 			if tc.cause == "" {
 				if len(alarms) > 0 {
 					t.Errorf("found %v, expected no alarm", alarms)
@@ -67,7 +68,7 @@ func TestAlarms(t *testing.T) {
 			if worse := tc.name == "beyond the RPO"; (alarms[0].Stage > 0) != worse {
 				t.Errorf("found stage %d, expected a worse one than that of an unknown lag: %v", alarms[0].Stage, worse)
 			}
-			found := []any{alarms[0].Cause, alarms[0].Since, alarms[0].Headline()}
+			found := []any{alarms[0].Cause, alarms[0].Since, words.Clauses(". ", alarms[0].Headline(), alarms[0].Remedy)}
 			if diff := cmp.Diff([]any{"database/orders/" + tc.cause, tc.since, "database orders: " + tc.text}, found); diff != "" {
 				t.Error(diff)
 			}
@@ -99,7 +100,7 @@ func TestLagNearRPO(t *testing.T) {
 
 // A replica that is connected and applies nothing has no lag of received changes, so it needs an alarm of its own.
 func TestStoppedReplica(t *testing.T) {
-	const broken, last = "replication is broken: Duplicate entry", " (last seen less than a minute ago)"
+	const broken, last = "replication is broken: Duplicate entry", "; last seen less than a minute ago"
 	type period struct {
 		seconds int
 		stopped string // reason
@@ -192,7 +193,7 @@ func TestNoWrites(t *testing.T) {
 			found := ""
 			for _, a := range alarms {
 				if a.Severity == policy.Critical {
-					found += a.Headline()
+					found += a.Headline() + ". " + words.Capital(a.Remedy)
 				}
 			}
 			if found != step.want {
@@ -227,9 +228,9 @@ func TestFencedPrimaryDoesNotDiverge(t *testing.T) {
 	for _, tt := range []struct {
 		fenced, moving bool
 		want           string
-	}{{true, true, ""}, {true, false, "but at most one of them accepts writes"}, {false, true, "so their data diverges"}} {
+	}{{true, true, ""}, {true, false, "at most one of them accepts writes"}, {false, true, "their data diverges"}} {
 		s := Status{Members: []Member{{Site: "a", Role: database.Primary, ReadOnly: tt.fenced}, {Site: "b", Role: database.Primary}}}
-		if a := s.primariesAlarm(PlanState{Moving: tt.moving}, time.Time{}); a.Detail != tt.want {
+		if a := s.primariesAlarm(PlanState{Moving: tt.moving}, time.Time{}); a.Effect != tt.want {
 			t.Errorf("%+v: found %+v", tt, a)
 		}
 	}
@@ -255,12 +256,12 @@ func TestFormerPrimaryReturns(t *testing.T) {
 	}{
 		"PostgreSQL waits":    {Member{Unconfirmed: back}, 3 * time.Second, ""},
 		"MariaDB waits":       {Member{Stalled: true}, 3 * time.Second, ""},
-		"no fence follows":    {Member{Unconfirmed: back}, time.Minute, "but at most one of them accepts writes"},
-		"it does acknowledge": {Member{}, 0, "so their data diverges"},
+		"no fence follows":    {Member{Unconfirmed: back}, time.Minute, "at most one of them accepts writes"},
+		"it does acknowledge": {Member{}, 0, "their data diverges"},
 	} {
 		tc.former.Site, tc.former.Role, tc.former.Steady = "a", database.Primary, back
 		s := Status{SyncBlocksWrites: !tc.former.Stalled, Members: []Member{tc.former, {Site: "b", Role: database.Primary}}}
-		if a := s.primariesAlarm(PlanState{}, back.Add(tc.after)); a.Detail != tc.want {
+		if a := s.primariesAlarm(PlanState{}, back.Add(tc.after)); a.Effect != tc.want {
 			t.Errorf("%s: found %+v", name, a)
 		}
 	}

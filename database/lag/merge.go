@@ -45,7 +45,8 @@ func (r Report) view(name string, now time.Time) (view Status) {
 	age := now.Sub(cmp.Or(r.Received, now))
 	for _, m := range r.Databases[i].Members {
 		if m = m.aged(age, now); age > MaxReportAge {
-			m.Reason, m.Error, m.Stopped, m.Unconfirmed, m.Disconnected = NotMeasured, "", "", time.Time{}, time.Time{}
+			m.Reason, m.Error, m.Stopped, m.StoppedError = NotMeasured, "", "", ""
+			m.Unconfirmed, m.Disconnected = time.Time{}, time.Time{}
 			m.Lingering = nil
 		}
 		view.Members = append(view.Members, m)

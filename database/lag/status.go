@@ -57,16 +57,17 @@ func newStatus(d database.Config) Status {
 // Member is a server of a database. The lag of a replica has two values: Received is the data loss if a failover
 // happened now, Applied is the age of the data that queries see.
 type Member struct {
-	Site     string         `json:"site"`
-	Role     database.Role  `json:"role" enum:"primary,replica,unknown"`
-	ReadOnly bool           `json:"read_only,omitempty" doc:"the server rejects the writes of applications"`
-	Mode     Mode           `json:"mode,omitempty" enum:"sync,semi-sync,async"`
-	Lost     Mode           `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
-	Received *time.Duration `json:"received_ns,omitempty" doc:"lag of the received changes; absent: unknown"`
-	Applied  *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
-	Age      time.Duration  `json:"age_ns,omitempty" doc:"age of the measurement of a known state"`
-	Stopped  string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
-	Required int            `json:"required,omitempty" doc:"the number of replicas for which a primary is configured to wait"`
+	Site         string         `json:"site"`
+	Role         database.Role  `json:"role" enum:"primary,replica,unknown"`
+	ReadOnly     bool           `json:"read_only,omitempty" doc:"the server rejects the writes of applications"`
+	Mode         Mode           `json:"mode,omitempty" enum:"sync,semi-sync,async"`
+	Lost         Mode           `json:"lost_mode,omitempty" enum:"sync,semi-sync" doc:"the mode before replication fell back to async"`
+	Received     *time.Duration `json:"received_ns,omitempty" doc:"lag of the received changes; absent: unknown"`
+	Applied      *time.Duration `json:"applied_ns,omitempty" doc:"lag of the applied changes; absent: unknown"`
+	Age          time.Duration  `json:"age_ns,omitempty" doc:"age of the measurement of a known state"`
+	Stopped      string         `json:"stopped,omitempty" doc:"why a replica does not receive or apply changes"`
+	StoppedError string         `json:"stopped_error,omitempty" doc:"the message of the server about that"`
+	Required     int            `json:"required,omitempty" doc:"the number of replicas for which a primary is configured to wait"`
 	// Disconnected is zero while a replica may be receiving changes.
 	Disconnected time.Time `json:"disconnected_since,omitzero" doc:"a replica has been stopped, and has received nothing, in all measurements since then"`
 	// Unconfirmed is the start of the time with too few replicas that confirm commits. It is zero if there are enough, or

@@ -331,7 +331,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	case s.Role == database.Replica:
 		s.Mode, s.Lost, s.CompleteTo, s.Synchronous = m.mode, m.lost, m.received, m.synchronous
 		if m.failed.IsZero() {
-			s.Stopped, s.Disconnected = m.state.Stopped, m.disconnected
+			s.Stopped, s.StoppedError, s.Disconnected = m.state.Stopped, m.state.StoppedError, m.disconnected
 		}
 		if s.Reason == "" {
 			s.Received, s.Applied = m.receivedLag, m.appliedLag

@@ -74,14 +74,20 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmErrantTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
-			Title: fmt.Sprintf("%s at %s has transactions that %s lacks (%s)", db.Name, m.Site, primary.Site, found), Separator: ". ", Command: "pharos databases",
-			Detail: "They were committed on this replica, and its promotion would send them to all members. Read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
+			Fault: policy.Fault{
+				Title:  fmt.Sprintf("database %s at %s has transactions that %s lacks", db.Name, m.Site, primary.Site),
+				Reason: found,
+				Effect: "they were committed on this replica, and its promotion would send them to all members",
+			},
+			Remedy:  "read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
+			Command: "pharos databases",
 		}
 		if m.Is(database.Primary) {
-			a.Detail = "They were committed on this former primary. Copy them to the new primary before you make this server a replica"
+			a.Effect = "they were committed on this former primary"
+			a.Remedy = "copy them to the new primary before you make this server a replica"
 		}
 		if m.Is(database.Primary) && db.Paired(primary.Site) { // the voters do that once a failover has given these transactions up
-			a.Detail += " with " + FailoverCommand(db.Name, primary.Site)
+			a.Remedy += " with " + FailoverCommand(db.Name, primary.Site)
 		}
 		if i := slices.IndexFunc(last, func(l policy.AlarmStatus) bool { return l.Cause == a.Cause }); i >= 0 {
 			a.Since = last[i].Since

@@ -130,7 +130,7 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session, site polic
 	// Only the state after an attempt for this primary shows whether it has the log that the member needs.
 	again := j.tried == primary.Address() && before.Role == database.Replica && before.Stopped != ""
 	if j.tried = primary.Address(); again && before.Broken {
-		return fmt.Errorf("%w: %s", database.ErrRebuild, before.Stopped)
+		return fmt.Errorf("%w: %s", database.ErrRebuild, before.Stop())
 	}
 	err = member.Follow(ctx, primary.Address())
 	if err == nil || errors.Is(err, database.ErrRebuild) || !again {

@@ -216,7 +216,7 @@ func TestOrders(t *testing.T) {
 	d.pharos("demo", "kill", "city-a")
 	d.pharos("demo", "kill", "city-b")
 	b.shows("#verdict", "shop is unreachable")
-	b.shows("#verdict .check", "Call someone there before you fail over")
+	b.shows("#verdict .check", "Look at city-a and city-b first")
 	b.shows("#verdict .next", "pharos failover to-remote") // moves the data, too
 	b.sendsNothingToCity()
 	b.do(chromedp.Click(chromedp.CSS("#s-shop .name")))

@@ -56,7 +56,7 @@ func (b *tab) firstScreen(name string, selectors ...string) {
 	for _, screen := range []struct {
 		width, height int64
 		also          []string
-	}{{390, 844, nil}, {1440, 900, []string{".map", "#data .meter", "#plans .bar"}}} {
+	}{{390, 844, nil}, {1440, 900, []string{".map", "#data .chip", "#plans .bar"}}} {
 		b.do(chromedp.EmulateViewport(screen.width, screen.height))
 		const inside = "((r) => r?.height > 0 && r.top >= 0 && r.bottom <= %d && r.right <= %d)(document.querySelector(%q)?.getBoundingClientRect())"
 		for _, selector := range append(screen.also, selectors...) {
@@ -91,7 +91,7 @@ func (d *demo) abortSwitchover(b *tab) {
 	b.do(chromedp.EmulateViewport(1440, 900))
 	b.shows("#plans", "Dry run…")
 	b.do(chromedp.Click(chromedp.CSS("#plans .button")))
-	b.shows("#dialog", "A switchover from city-a and city-b to remote has no obstacles")
+	b.shows("#dialog", "A switchover from city-a and city-b to remote can start. No obstacles.")
 	b.picture("screenshots/dry-run.png")
 	b.do(chromedp.Click(chromedp.CSS(`#dialog a[href*="kind=failback"]`)))
 	b.shows("#dialog [aria-current]", "failback")

@@ -380,7 +380,7 @@ func (m mariadb) discard(remote *database.Control, primary string) {
 	m.t.Helper()
 	m.sql("city-b", "SET sql_log_bin = 0; CREATE DATABASE clash; SET sql_log_bin = 1; CREATE TABLE clash.t (n int); DROP DATABASE clash")
 	testkit.Eventually(m.t, func() error {
-		if found := inspect(m.t, remote); !strings.Contains(found.Stopped, "clash") || found.Applied.Covers(found.Received) {
+		if found := inspect(m.t, remote); !strings.Contains(found.StoppedError, "clash") || found.Applied.Covers(found.Received) {
 			return fmt.Errorf("found %+v, expected a transaction that fails", found)
 		}
 		return nil

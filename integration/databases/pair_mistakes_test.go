@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/policy"
 )
 
 // pairMistake is a situation that operators create.
@@ -87,12 +88,15 @@ func (p *pair) awaitCritical(text string) {
 		out, _ := p.pharos("remote", "", "status", "-o", "json")
 		var status struct {
 			Summary struct {
-				Problems []struct{ Severity, Title, Detail string }
+				Problems []struct {
+					policy.Fault
+					Severity, Advice string
+				}
 			}
 		}
 		_ = json.Unmarshal([]byte(out), &status)
 		for _, problem := range status.Summary.Problems {
-			if problem.Severity == "critical" && strings.Contains(problem.Title+problem.Detail, text) {
+			if problem.Severity == "critical" && strings.Contains(problem.Headline()+problem.Advice, text) {
 				return nil
 			}
 		}

@@ -160,7 +160,7 @@ func TestRefusals(t *testing.T) {
 		for line, text := range lines {
 			e.write("city-b/postgresql.conf", conf+line)
 			e.sql("city-b", "SELECT pg_reload_conf()")
-			p.await("city-b", "the obstacle "+line, func(s database.PairState) bool { return strings.Contains(strings.Join(s.Obstacles, ""), text) })
+			p.await("city-b", "the obstacle "+line, func(s database.PairState) bool { return strings.Contains(fmt.Sprint(s.Obstacles), text) })
 			want(line, "city-b", text)
 		}
 		e.write("city-b/postgresql.conf", conf+"shared_buffers = 32MB\nwork_mem = many\n") // the server applies the other settings

@@ -75,7 +75,7 @@ func (p twoServers) obstacle(site, cause, want, repair string, stopsRelease bool
 	p.t.Helper()
 	p.sql(site, cause)
 	p.await("city-a", want, func(s database.PairState) bool {
-		return len(s.Obstacles) == 1 && strings.Contains(s.Obstacles[0], want)
+		return len(s.Obstacles) == 1 && strings.Contains(s.Obstacles[0].String(), want)
 	})
 	if stopsRelease {
 		if err := p.locked("city-a").WaitFor(p.t.Context(), database.State{Name: "city-b"}); err == nil || !strings.Contains(err.Error(), want) {
@@ -281,7 +281,7 @@ func (p twoServers) testBrokenReplica() {
 	p.sql("city-b", "SET sql_log_bin = 0; RENAME TABLE shop.acknowledged TO shop.moved")
 	p.must(p.insert("city-a", "broken"))
 	p.await("city-b", "an obstacle", func(s database.PairState) bool {
-		return len(s.Obstacles) == 1 && strings.Contains(s.Obstacles[0], "can't apply")
+		return len(s.Obstacles) == 1 && strings.Contains(s.Obstacles[0].String(), "can't apply")
 	})
 	p.sql("city-b", "SET sql_log_bin = 0; RENAME TABLE shop.moved TO shop.acknowledged; START SLAVE SQL_THREAD")
 	p.release("city-a", "city-b")

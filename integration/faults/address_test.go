@@ -162,7 +162,7 @@ func (h *lateHost) alarms(title string, keys ...string) func() error {
 			return fmt.Errorf("alarms %+v, expected %q", list, keys)
 		}
 		for i, a := range list {
-			if a.Cause != keys[i] || !strings.Contains(a.headline(), title) {
+			if a.Cause != keys[i] || !strings.Contains(a.Headline(), title) {
 				return fmt.Errorf("alarm %+v, expected %s with %q", a, keys[i], title)
 			}
 		}
@@ -212,7 +212,7 @@ func TestListenAddressAppearsLater(t *testing.T) {
 
 	h.listen(fmt.Sprintf("%q, %q", first, added), "")
 	out, err := h.node.Run("reload")
-	if want := "this host does not have the address 10.0.0.90, so DNS queries are not answered there; it has 10.0.0.1, 10.0.0.9"; err != nil || !strings.Contains(out, want) {
+	if want := "this host does not have the address 10.0.0.90: DNS queries are not answered there; it has 10.0.0.1, 10.0.0.9"; err != nil || !strings.Contains(out, want) {
 		t.Errorf("reload: %v, want a warning with %q in\n%s", err, want, out)
 	}
 	h.eventually(h.answers(first))

@@ -104,9 +104,10 @@ func agree(l *lab.Lab) func() error {
 }
 
 // alarm is a problem as 'pharos alarm list' shows it.
-type alarm struct{ Cause, Title, Separator, Detail, Advice, Command string }
-
-func (a alarm) headline() string { return policy.Headline(a.Title, a.Separator, a.Detail) }
+type alarm struct {
+	policy.Fault
+	Cause, Advice, Command string
+}
 
 // alarms returns the alarms that a node shows, those of other nodes included.
 func alarms(n *lab.Node) ([]alarm, error) {
@@ -123,7 +124,7 @@ func alarmed(n *lab.Node, key, text string) func() error {
 			return err
 		}
 		if slices.ContainsFunc(list, func(a alarm) bool {
-			return strings.Contains(a.Cause, key) && strings.Contains(a.headline()+" "+a.Advice, text)
+			return strings.Contains(a.Cause, key) && strings.Contains(a.Headline()+" "+a.Advice, text)
 		}) {
 			return nil
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/integration/lab/host"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // star is a router with nftables, and the nodes a, b and c at a site each. Their hosts have the
@@ -158,7 +159,7 @@ func TestPartlyBlockedGossip(t *testing.T) {
 			s.await(func(node string) error {
 				list, err := s.alarms(node)
 				named := func(a alarm) bool {
-					return a.Cause == "gossip/a/b" && strings.Contains(a.Detail, c.cause) && strings.Contains(a.Advice, c.remedy)
+					return a.Cause == "gossip/a/b" && strings.Contains(a.Reason, c.cause) && strings.Contains(a.Advice, words.Capital(c.remedy))
 				}
 				if !slices.ContainsFunc(list, named) {
 					return fmt.Errorf("%s has no alarm with %q: %+v, %v", node, c.cause, list, err)

@@ -54,7 +54,7 @@ func (o *operator) act() (changed bool) {
 	var due *suggestion
 	for _, p := range v.Summary.Problems {
 		s := suggestion{p.Cause, string(p.Node), p.Command}
-		if advice := advisedRepair.FindStringSubmatch(p.Detail); advice != nil {
+		if advice := advisedRepair.FindStringSubmatch(p.Headline()); advice != nil {
 			s.command = advice[1]
 		}
 		since, known := before[s]
@@ -118,6 +118,9 @@ func (o *operator) agrees(v judge.View, p summary.Problem) bool {
 		return !slices.ContainsFunc(v.Summary.Sites, func(s summary.Site) bool {
 			return s.State == summary.Unreachable && o.phone.hasPower(string(s.Site))
 		})
+	}
+	if strings.HasPrefix(p.Command, "pharos undrain ") && p.Severity != policy.Critical { // only the night knows when its work is done
+		return false
 	}
 	if isOrder && p.Code == policy.AlarmNoRedundancy { // a failback, once the data is up to date
 		return len(v.Runs) == 0 && !slices.ContainsFunc(v.Summary.Problems, func(p summary.Problem) bool {

@@ -78,7 +78,7 @@ func Faults(problem string) (faults []string) {
 	if word := implementation.FindString(problem + " "); word != "" {
 		faults = append(faults, fmt.Sprintf("it has the word %q of the implementation", word))
 	}
-	if text := rawError.FindString(problem); text != "" {
+	if text := RawError(problem); text != "" {
 		faults = append(faults, fmt.Sprintf("it has the raw error %q", text))
 	}
 	if n := len(command.FindAllString(problem, -1)); n > 1 {
@@ -86,6 +86,9 @@ func Faults(problem string) (faults []string) {
 	}
 	return faults
 }
+
+// RawError returns the first sign of a raw error in a text, or "".
+func RawError(text string) string { return rawError.FindString(text) }
 
 // Golden compares a screen with its file, or with update writes the file. It also checks the problems of the screen.
 func Golden(t *testing.T, file, screen string, problems []string, update bool) {

@@ -61,7 +61,7 @@ func TestOneOfTwoReceiversFails(t *testing.T) {
 		}}).run()
 		r.Send(fire)
 		testkit.Until(t, "there is an alarm", func() bool { return len(r.Alarms()) == 1 })
-		if detail := r.Alarms()[0].Detail; !strings.Contains(detail, "chat: ") || strings.Contains(detail, "secret") {
+		if detail := r.Alarms()[0].Error; !strings.Contains(detail, "chat: ") || strings.Contains(detail, "secret") {
 			t.Errorf("the alarm has the detail %q", detail)
 		}
 		if failing, _ := r.Failing(); failing != handsOver {
@@ -157,7 +157,7 @@ func TestRejectionRaisesAnAlarm(t *testing.T) {
 	r.Send(fire)
 	r.delivery()
 	r.delivery()
-	if alarms := r.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0].Detail, "pager: ") {
+	if alarms := r.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0].Error, "pager: ") {
 		t.Errorf("found the alarms %+v, expected one about the pager", alarms)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // maxQueue limits the events that wait for a receiver. The oldest event is dropped.
@@ -152,16 +153,17 @@ func failures(queues []*queue) (reasons []string, retry bool) {
 func (s *Sender) Alarms() []policy.AlarmStatus {
 	a := policy.AlarmStatus{Code: policy.AlarmNotificationsFailing, Severity: policy.Warning, Cause: "receivers", Command: "pharos cluster status"}
 	primary, _ := s.queuesFor(policy.Critical)
-	var reasons []string
+	var names, reasons []string
 	for _, l := range primary {
 		if reason := l.loss(); reason != "" {
-			reasons = append(reasons, l.name+": "+reason)
+			names, reasons = append(names, l.name), append(reasons, l.name+": "+reason)
 		}
 	}
 	if _, reason := s.Failing(); reason != "" {
-		a.Title, a.Separator, a.Detail = "notifications from this node are not delivered", ", ", "so another node sends them: "+reason
+		a.Fault = policy.Fault{Title: "notifications from this node are not delivered", Error: reason, Effect: "another node sends them"}
 	} else if len(reasons) > 0 {
-		a.Title, a.Detail = "notifications from this node do not reach all receivers", strings.Join(reasons, "; ")
+		a.Title, a.Error = "notifications from this node do not reach all receivers", strings.Join(reasons, "; ")
+		a.Effect = "they are lost for " + words.And(names)
 	} else {
 		return nil
 	}

@@ -52,10 +52,10 @@ func RunTitle(r plan.Run) string {
 
 func activeRun(r plan.Run, all []plan.Run, now time.Time) summary.ActiveRun {
 	a := summary.ActiveRun{
-		ID: r.ID, Title: RunTitle(r), Services: r.Services, Databases: r.Databases, Started: r.Started, Problem: r.Problem,
+		ID: r.ID, Title: RunTitle(r), Services: r.Services, Databases: r.Databases, Started: r.Started, Problems: r.Messages(),
 		Step: fmt.Sprintf("step %d of %d (%s)", slices.Index(r.Sequence, r.Step)+1, len(r.Sequence), r.Step),
 		To:   r.To, Rescues: !r.Planned() && !slices.Contains(r.From, r.To), Fenced: !r.Blocked.IsZero(),
-		Asks: r.Question != nil, Paused: r.State == plan.Paused, Undoes: r.State == plan.RollingBack,
+		Asks: r.Question != nil, Paused: r.State == plan.Paused, Undoes: r.State == plan.RollingBack, Restores: len(r.Restores) > 0,
 	}
 	for _, o := range all {
 		alike := o.Name() == r.Name() && o.Planned() == r.Planned() && len(o.Restores) == len(r.Restores)
@@ -73,11 +73,26 @@ func timeLeft(r, earlier plan.Run, now time.Time) (left time.Duration) {
 	for _, s := range earlier.Steps {
 		// The step check includes the time in which an operator has read the question.
 		if slices.Contains(remaining, s.Step) && s.Step != plan.StepCheck && s.Step != plan.StepProtect {
-			left += s.Ended.Sub(s.Started)
+			left += scaled(s, r, earlier)
 		}
 	}
 	if n := len(r.Steps); n > 0 && r.Step != plan.StepCheck && r.Steps[n-1].Step == r.Step {
 		left -= now.Sub(r.Steps[n-1].Started)
 	}
 	return max(left, 0)
+}
+
+// scaled returns the time of a step of an earlier run. That of its restores grows with the size of the data.
+func scaled(s plan.StepRecord, r, earlier plan.Run) time.Duration {
+	size := func(run plan.Run) (bytes float64) {
+		for _, restore := range run.Restores {
+			bytes += float64(restore.Size + restore.Log)
+		}
+		return bytes
+	}
+	took := s.Ended.Sub(s.Started)
+	if s.Step != plan.StepSync || size(r) == 0 || size(earlier) == 0 {
+		return took
+	}
+	return time.Duration(float64(took) * size(r) / size(earlier))
 }

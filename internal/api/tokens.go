@@ -55,8 +55,8 @@ func (s *Server) ExpiryAlarms(now time.Time) []policy.AlarmStatus {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "token/" + t.name, Shared: true, Since: since,
-			Title:  fmt.Sprintf("the token %s (%s) expires at %s", t.name, t.role, t.expiryText()),
-			Advice: "replace or remove its line in api.tokens_file on every node, and run 'pharos reload' there",
+			Fault:  policy.Fault{Title: fmt.Sprintf("the token %s (%s) expires at %s", t.name, t.role, t.expiryText())},
+			Remedy: "replace or remove its line in api.tokens_file on every node, and run 'pharos reload' there",
 		}
 		if !now.Before(t.expires) {
 			a.Stage, a.Since, a.Title = 1, t.expires, fmt.Sprintf("the token %s (%s) expired at %s", t.name, t.role, t.expiryText())

@@ -15,26 +15,27 @@ func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a := policy.AlarmStatus{
-		Code: policy.AlarmClockSkew, Severity: policy.Warning, Cause: "clock", Command: "timedatectl status",
-		Title: "nothing expires or is deleted by age",
+		Code: policy.AlarmClockSkew, Severity: policy.Warning, Cause: "clock",
+		Fault:   policy.Fault{Title: "nothing expires or is deleted by age"},
+		Command: "timedatectl status",
 	}
 	resumes := func(at time.Time) string {
 		return "check the time synchronization. If the clock is right, wait until " + at.UTC().Format("15:04 UTC")
 	}
 	switch doubt := g.check(now).Doubt; {
 	case doubt == policy.ClockDiffers && now.Sub(g.lastVote) > voteWindow:
-		a.Detail = "the clock differs by more than a minute from most of the nodes that were reachable last"
-		a.Advice = "check the time synchronization. If the clock is right, start another node, or remove the lost nodes from the configuration"
+		a.Reason = "the clock differs by more than a minute from most of the nodes that were reachable last"
+		a.Remedy = "check the time synchronization. If the clock is right, start another node, or remove the lost nodes from the configuration"
 	case doubt == policy.ClockDiffers:
-		a.Detail = "the clock differs by more than a minute from most reachable nodes"
-		a.Advice = "compare the clocks in 'pharos cluster status', and fix the time synchronization"
+		a.Reason = "the clock differs by more than a minute from most reachable nodes"
+		a.Remedy = "compare the clocks in 'pharos cluster status', and fix the time synchronization"
 	case doubt == policy.ClockJumped && g.jump < 0:
-		a.Detail, a.Advice = "the clock jumped back by "+words.Duration(g.jump.Abs()), resumes(g.jumped.Add(Hold))
+		a.Reason, a.Remedy = "the clock jumped back by "+words.Duration(g.jump.Abs()), resumes(g.jumped.Add(Hold))
 	case doubt == policy.ClockJumped:
-		a.Detail = "the clock jumped ahead by " + words.Duration(g.jump) + ", or the node did not run for that time"
-		a.Advice = resumes(g.jumped.Add(Hold))
+		a.Reason = "the clock jumped ahead by " + words.Duration(g.jump) + ", or the node did not run for that time"
+		a.Remedy = resumes(g.jumped.Add(Hold))
 	case doubt == policy.ClockUnconfirmed && now.Sub(g.started) > confirmAlarmDelay:
-		a.Detail, a.Advice = "no other node has confirmed the clock since the start", resumes(g.confirm)
+		a.Reason, a.Remedy = "no other node has confirmed the clock since the start", resumes(g.confirm)
 	default:
 		return nil
 	}

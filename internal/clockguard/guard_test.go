@@ -185,7 +185,7 @@ func TestAlarms(t *testing.T) {
 func TestLostPeerThatDoubtedItsClock(t *testing.T) {
 	g := New(peers(2), start, Memory{}, start)
 	vote(g, start, false, twoYears)
-	if list := g.Alarms(at(Hold-time.Second, 0)); len(list) != 1 || !strings.Contains(list[0].Detail, "were reachable last") {
+	if list := g.Alarms(at(Hold-time.Second, 0)); len(list) != 1 || !strings.Contains(list[0].Reason, "were reachable last") {
 		t.Errorf("found %+v, expected an alarm about lost nodes", list)
 	}
 	wantDoubt(t, g, at(Hold, 0), "")

@@ -72,7 +72,7 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 				continue
 			}
 			for _, hint := range CheckAddressHints(z, name) {
-				errs = append(errs, finding{at, hint.Error()})
+				errs = append(errs, finding{at, hint.Headline()})
 			}
 			if len(steered.Hidden()) > 0 {
 				warns = append(warns, finding{at, fmt.Sprintf("%s is steered: its A and AAAA records in the zone %s are ignored", name, zone)})
@@ -92,8 +92,8 @@ func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
 	for _, name := range names {
 		if typ := z.TypeWithAddressHint(name); typ != "" {
 			faults = append(faults, policy.Fault{
-				Title:  fmt.Sprintf("%s is steered, but its %s record in the zone %s has address hints, which clients would use instead", name, typ, z.Name()),
-				Detail: "remove ipv4hint and ipv6hint",
+				Title:  fmt.Sprintf("%s is steered, but its %s record in the zone %s has address hints", name, typ, z.Name()),
+				Effect: "clients would use these instead: remove ipv4hint and ipv6hint",
 			})
 		}
 	}

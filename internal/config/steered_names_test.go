@@ -70,7 +70,7 @@ func TestCheckZones(t *testing.T) {
 	if err == nil {
 		t.Fatal("no error")
 	}
-	hint := " has address hints, which clients would use instead: remove ipv4hint and ipv6hint"
+	hint := " has address hints: clients would use these instead: remove ipv4hint and ipv6hint"
 	want := strings.Join([]string{
 		"pharos.yaml:14:9: alias.shop.example. can't be steered: the zone has a CNAME record there",
 		"pharos.yaml:15:9: in.cut.shop.example. can't be steered: the zone delegates cut.shop.example.",

@@ -207,7 +207,7 @@ func (d *Disk) moveDamaged(why error) error {
 	if err := os.Rename(d.path, aside); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("rename the damaged %s: %w", d.path, err)
 	}
-	d.noteDamage(policy.Fault{Title: why.Error(), Separator: "; ", Detail: "it was renamed to " + aside})
+	d.noteDamage(policy.Fault{Title: d.path + " is damaged", Error: why.Error(), Detail: "it was renamed to " + aside})
 	return nil
 }
 
@@ -230,11 +230,11 @@ func (d *Disk) noteLost(keys []string) {
 	if err == nil {
 		err = atomicfile.Write(aside, text, 0o600)
 	}
-	detail := "it was copied to " + aside
+	damage := policy.Fault{Title: d.path + " has damaged values, which count as lost", Reason: named, Detail: "it was copied to " + aside}
 	if err != nil {
-		detail = "can't copy it: " + err.Error()
+		damage.Error, damage.Detail = err.Error(), "it could not be copied"
 	}
-	d.noteDamage(policy.Fault{Title: fmt.Sprintf("%s has damaged values, which count as lost (%s)", d.path, named), Separator: "; ", Detail: detail})
+	d.noteDamage(damage)
 }
 
 // noteMissing reports damage if a folder that was used before has no database. A key file alone
@@ -246,14 +246,15 @@ func (d *Disk) noteMissing() {
 	}
 	if len(signs) > 0 {
 		d.noteDamage(policy.Fault{
-			Title:  fmt.Sprintf("%s is missing, although this node ran before (see %s)", d.path, signs[0]),
-			Detail: "orders that no other node has stored are lost, unless you restore a copy of the file while the node is stopped",
+			Title:  d.path + " is missing, although this node ran before",
+			Detail: "see " + signs[0],
+			Effect: "orders that no other node has stored are lost, unless you restore a copy of the file while the node is stopped",
 		})
 	}
 }
 
 func (d *Disk) noteDamage(damage policy.Fault) {
-	d.log.Error("the data folder is damaged", "damage", damage.Error())
+	d.log.Error("the data folder is damaged", "damage", damage.Headline())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.state.Damaged, d.state.Found = &damage, d.now()

@@ -344,7 +344,7 @@ func TestDiskRebuildsDatabase(t *testing.T) {
 			if err := d.order(t, entry(policy.KindOverride, "after", 2, "a")); err != nil {
 				t.Fatal(err)
 			}
-			if s := d.State(); s.Damaged != nil && (!s.Rebuilt || !strings.Contains(s.Damaged.Error(), "was it truncated")) {
+			if s := d.State(); s.Damaged != nil && (!s.Rebuilt || !strings.Contains(s.Damaged.Headline(), "was it truncated")) {
 				t.Errorf("damage %q, made good: %v", s.Damaged, s.Rebuilt)
 			}
 			if _, _, err := Open(dir, time.Now, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrInUse) {

@@ -168,7 +168,7 @@ func TestLostEntryVoidsTheStamp(t *testing.T) {
 		}
 		fault := d.State().Damaged
 		kept, err := os.ReadFile(strings.TrimPrefix(fault.Detail, "it was copied to "))
-		if !bytes.Equal(kept, damaged) || !strings.Contains(fault.Title, "("+key+")") {
+		if !bytes.Equal(kept, damaged) || fault.Reason != key {
 			t.Errorf("%s: found %q and a copy of %d bytes (%v)", key, fault, len(kept), err)
 		}
 	}

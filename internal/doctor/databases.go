@@ -109,7 +109,7 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 	defer server.Close()
 	state, err := server.Read(ctx)
 	if state.Stopped != "" {
-		return []Finding{failed("it does not replicate: "+state.Stopped, db.Engine.ResumeAdvice)}, err
+		return []Finding{failed("it does not replicate: "+state.Stop().String(), db.Engine.ResumeAdvice)}, err
 	}
 	found := []Finding{passed("is a %s", state.Role)}
 	if err != nil || len(db.Members) < 2 {

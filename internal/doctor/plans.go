@@ -61,8 +61,7 @@ func (d *doctor) dryRun(ctx context.Context, p plan.Plan) []Finding {
 	return []Finding{passed("the dry run of a %s finds no obstacle", q.Kind)}
 }
 
-// obstacle returns the failure for the text of a words.Obstacle, which ends with its next step.
-func obstacle(text string) Finding {
-	o := words.ParseObstacle(text)
-	return failed(o.Cause(), cmp.Or(o.Next(), "remove the cause, and repeat the test"))
+// obstacle returns the failure for an obstacle of a dry run.
+func obstacle(m words.Message) Finding {
+	return failed(words.Clauses(": ", m.Text, m.Error), cmp.Or(m.Remedy, "remove the cause, and repeat the test"))
 }

@@ -259,8 +259,8 @@ func TestUnreadableKey(t *testing.T) {
 	c.start(t, "a1")
 	a.wantAlarm("identity", true)
 	for _, alarm := range a.node.ownAlarms() {
-		if alarm.Cause == "identity" && !strings.Contains(alarm.Advice, "restore it from a backup") {
-			t.Errorf("found the next step %q, expected the repair of the file", alarm.Advice)
+		if alarm.Cause == "identity" && !strings.Contains(alarm.Remedy, "restore it from a backup") {
+			t.Errorf("found the next step %q, expected the repair of the file", alarm.Remedy)
 		}
 	}
 }

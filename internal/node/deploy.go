@@ -232,7 +232,7 @@ func (z *zoneState) overlayNames() {
 func (z *zoneState) steeringErr() error {
 	errs := []error{z.overlayErr}
 	for _, hint := range z.hints {
-		errs = append(errs, hint)
+		errs = append(errs, errors.New(hint.Headline()))
 	}
 	return errors.Join(errs...)
 }

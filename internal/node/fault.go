@@ -33,13 +33,13 @@ func (f *fault) get() (since time.Time, err error) {
 	return f.since, f.err
 }
 
-// alarm returns a with the error as its detail, or nothing if there is no fault.
+// alarm returns a with the error, or nothing if there is no fault.
 func (f *fault) alarm(a policy.AlarmStatus) []policy.AlarmStatus {
 	since, err := f.get()
 	if err == nil {
 		return nil
 	}
-	a.Since, a.Detail = since, err.Error()
+	a.Since, a.Fault = since, a.WithError(err)
 	return []policy.AlarmStatus{a}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // metrics returns the result of a scrape.
@@ -207,7 +208,7 @@ func TestPlanMetrics(t *testing.T) {
 	now := time.Unix(10000, 0)
 	plans := []plan.Overview{
 		{Name: "ready", Checked: now, RTO: time.Minute},
-		{Name: "failing", Checked: now, Obstacles: []string{"lag"}},
+		{Name: "failing", Checked: now, Obstacles: []words.Message{{Text: "lag"}}},
 		{Name: "new"},
 		{Name: "old", Checked: now.Add(-time.Hour)},
 		{Name: "outdated", Checked: now, Outdated: "remote is lost"},

@@ -64,12 +64,15 @@ func panicAlarm(part string, p supervise.Panics) []policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPanic, Severity: policy.Warning, Cause: "panic/" + part, Since: withSkew(p.Last),
-		Title: "the part " + part + " had an internal error (panic)", Detail: p.Value, Error: p.Value,
-		Advice: "the node recovers by itself; report this bug with the stack trace in the node's log",
+		Fault: policy.Fault{
+			Title: "the part " + part + " had an internal error (panic)",
+			Error: p.Value,
+		},
+		Remedy: "the node recovers by itself; report this bug with the stack trace in the node's log",
 	}
 	if advice := stalledWork[part]; advice != "" && p.Series >= stallingPanics {
 		a.Severity, a.Title = policy.Critical, "the part "+part+" has repeated internal errors (panics)"
-		a.Advice = advice + "; report this bug with the stack trace in the node's log"
+		a.Remedy = advice + "; report this bug with the stack trace in the node's log"
 	}
 	return []policy.AlarmStatus{a}
 }

@@ -31,7 +31,7 @@ func TestOtherPartsSurviveAPanic(t *testing.T) {
 		})
 		wantAlarm := func(detail string) {
 			t.Helper()
-			if all := p.alarms(); len(all) != 1 || all[0].Code != policy.AlarmPanic || all[0].Cause != "panic/plan" || all[0].Detail != detail {
+			if all := p.alarms(); len(all) != 1 || all[0].Code != policy.AlarmPanic || all[0].Cause != "panic/plan" || all[0].Error != detail {
 				t.Errorf("found the alarms %+v, want %q", all, detail)
 			}
 		}
@@ -58,7 +58,7 @@ func TestRepeatedPanicsAreCritical(t *testing.T) {
 			time.Sleep(pause)
 			s.Call(t.Context(), func(context.Context) { panic("bug") })
 			a, want := panicAlarm("plan", s.Panics())[0], i == 2
-			if (a.Severity == policy.Critical) != want || strings.Contains(a.Advice, "stop this node") != want {
+			if (a.Severity == policy.Critical) != want || strings.Contains(a.Remedy, "stop this node") != want {
 				t.Errorf("panic %d: found %+v", i+1, a)
 			}
 			if a := panicAlarm("promotion", s.Panics())[0]; (a.Severity == policy.Critical) != want {

@@ -35,7 +35,8 @@ func (n *Node) agentPart(b *builder) (part, error) {
 	p.alarms = func() []policy.AlarmStatus {
 		return failing.alarm(policy.AlarmStatus{
 			Code: policy.AlarmAgentFailing, Severity: policy.Warning, Cause: "agent",
-			Title: "HAProxy can't follow the answers of this node", Advice: retryAdvice,
+			Fault:  policy.Fault{Title: "HAProxy can't follow the answers of this node"},
+			Remedy: retryAdvice,
 		})
 	}
 	return p, nil

@@ -44,7 +44,8 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return slices.Concat(panicAlarm("api", server.Panics()), server.ExpiryAlarms(clock()), incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
-				Title: "the API is not completely available", Advice: retryAdvice,
+				Fault:  policy.Fault{Title: "the API is not completely available"},
+				Remedy: retryAdvice,
 			}))
 		},
 		report: func() any { // with the sign-outs of other nodes, which may be lost before all nodes have them

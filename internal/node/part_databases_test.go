@@ -24,7 +24,7 @@ func ordersPlan(entries []policy.Entry) *plan.Runner {
 // The alarms of a database depend on the runs of its plan.
 func TestDatabasePlans(t *testing.T) {
 	all := []lag.Status{{Database: "orders", Members: []lag.Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Primary}}}}
-	const promoted = ". b was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover shop " +
+	const promoted = "the server at b was promoted outside a plan. To keep its data, and replace that of the others, run pharos failover shop " +
 		`--reason "plan shop". Otherwise, stop this server, and set it up as a new replica`
 	for state, moving := range map[string]bool{"running": true, "done": false} {
 		run := `{"id": "shop-1", "plan": "shop", "kind": "failover", "from": ["a"], "to": "b", "databases": ["orders"], "state": "` + state + `"}`

@@ -29,18 +29,19 @@ func (n *Node) diskAlarms() []policy.AlarmStatus {
 		}
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmDiskFailing, Severity: policy.Warning, Cause: "disk", Since: since,
-			Title: title, Detail: err.Error(), Advice: "repair the data folder; the node tries again every few seconds",
+			Fault:  policy.Fault{Title: title, Error: err.Error()},
+			Remedy: "repair the data folder; the node tries again every few seconds",
 		})
 	}
 	if d.Damaged != nil {
 		a := policy.AlarmStatus{
-			Code: policy.AlarmDiskDamaged, Severity: policy.Warning, Cause: "disk-damaged", Since: d.Found,
-			Title: d.Damaged.Title, Separator: d.Damaged.Separator, Detail: d.Damaged.Detail,
-			Advice: "repeat the orders that are missing", Command: "pharos override list",
+			Code: policy.AlarmDiskDamaged, Severity: policy.Warning, Cause: "disk-damaged", Since: d.Found, Fault: *d.Damaged,
+			Remedy:  "repeat the orders that are missing",
+			Command: "pharos override list",
 		}
 		if d.Rebuilt {
-			a.Detail += "; no order was lost: the database was written again from memory"
-			a.Advice, a.Command = "", fmt.Sprintf("pharos alarm ack %s/disk-damaged", n.state().running.settings.Node.Name)
+			a.Effect = "no order was lost: the database was written again from memory"
+			a.Remedy, a.Command = "", fmt.Sprintf("pharos alarm ack %s/disk-damaged", n.state().running.settings.Node.Name)
 		}
 		all = append(all, a)
 	}

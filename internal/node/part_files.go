@@ -22,8 +22,9 @@ func (n *Node) filesPart(*builder) (part, error) {
 			for _, p := range n.parts {
 				if p.missing != nil {
 					all = append(all, p.missing.alarm(policy.AlarmStatus{
-						Code: policy.AlarmFileMissing, Severity: policy.Warning, Cause: "files/" + p.name, Title: "started without a file",
-						Advice: "make the file valid, and readable for the user of the service (no reload needed)",
+						Code: policy.AlarmFileMissing, Severity: policy.Warning, Cause: "files/" + p.name,
+						Fault:  policy.Fault{Title: "started without a file"},
+						Remedy: "make the file valid, and readable for the user of the service (no reload needed)",
 					})...)
 				}
 			}

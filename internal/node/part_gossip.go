@@ -109,7 +109,9 @@ func (g *gossip) alarms() []policy.AlarmStatus {
 		next = "copy the file from another node, with mode 0600; the node tries again every few seconds"
 	}
 	return g.fault.alarm(policy.AlarmStatus{
-		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: "gossip", Title: "no other node is reachable", Advice: next,
+		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: "gossip",
+		Fault:  policy.Fault{Title: "no other node is reachable"},
+		Remedy: next,
 	})
 }
 

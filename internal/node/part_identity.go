@@ -43,7 +43,8 @@ func (n *Node) identityPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return c.fault.alarm(policy.AlarmStatus{
 				Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity",
-				Title: "the other nodes reject its messages", Advice: c.remedy(),
+				Fault:  policy.Fault{Title: "the other nodes reject its messages"},
+				Remedy: c.remedy(),
 			})
 		},
 	}, nil
@@ -111,11 +112,18 @@ func loadIdentity(settings *config.Settings) (ed25519.PrivateKey, error) {
 // configuredKeyError reports that the configuration has another public key than the node.
 type configuredKeyError struct{ error }
 
+func (e *configuredKeyError) Unwrap() error { return e.error }
+
+// keyProblem returns an error about the key that the first screen shows.
+func keyProblem(format string, args ...any) error {
+	return policy.Problems{{Text: fmt.Sprintf(format, args...)}}
+}
+
 // checkConfiguredKey returns a *configuredKeyError if the key is not the key in the configuration.
 func checkConfiguredKey(settings *config.Settings, key ed25519.PrivateKey) error {
 	public := key.Public().(ed25519.PublicKey)
 	if want := settings.Node.PublicKey; len(want) > 0 && !want.Equal(public) {
-		return &configuredKeyError{fmt.Errorf("nodes.%s.public_key is %s, but the key in %s is %s",
+		return &configuredKeyError{keyProblem("nodes.%s.public_key is %s, but the key in %s is %s",
 			settings.Node.Name, PublicText(want), settings.KeyFile, PublicText(public))}
 	}
 	return nil
@@ -129,7 +137,7 @@ func checkKeyFile(path string, key ed25519.PrivateKey) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return saveIdentity(path, key)
 	case err == nil && !kept.Equal(key):
-		return fmt.Errorf("the key in %s is %s, but this node signs with %s since its start: restart it",
+		return keyProblem("the key in %s is %s, but this node signs with %s since its start: restart it",
 			path, PublicText(kept.Public().(ed25519.PublicKey)), PublicText(key.Public().(ed25519.PublicKey)))
 	}
 	return err

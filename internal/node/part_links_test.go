@@ -95,7 +95,7 @@ func TestLinkViews(t *testing.T) {
 			"the link is cut", report("a1", 0, "city-a remote", map[string]link.Status{"dwdm": down, "lease": lossy}),
 			[]section[linksReport]{report("r1", time.Second, "city-a city-b remote", nil)},
 			[]string{"dwdm down from a1, up from remote", "spare unknown", "lease ok from a1, loss 0 1 %"},
-			"link dwdm down; city-b is up, reachable from remote", 2,
+			"link dwdm is down: city-b is up, reachable from remote", 2,
 		},
 		{
 			"the site has failed", report("a1", 0, "city-a remote", map[string]link.Status{"dwdm": down}),
@@ -112,7 +112,7 @@ func TestLinkViews(t *testing.T) {
 		{
 			"a firewall", report("a1", 0, "city-a city-b", map[string]link.Status{"dwdm": down}), nil,
 			[]string{"dwdm down from a1", "spare unknown", "lease unknown"},
-			"link dwdm: no reply to STAMP packets from city-b, although its nodes are reachable", 1,
+			"link dwdm: no reply to STAMP packets from city-b", 1,
 		},
 		{
 			"old results", report("r1", 0, "city-b remote", nil),

@@ -112,15 +112,16 @@ func (f *findings) alarms() []policy.AlarmStatus {
 			continue
 		}
 		a := policy.AlarmStatus{
-			Code: policy.AlarmEntriesInvalid, Severity: policy.Warning, Cause: cause, Shared: true,
-			Peer: found.Node, Since: found.since, Title: found.Title, Detail: found.Detail, Command: "pharos audit verify",
+			Code: policy.AlarmEntriesInvalid, Severity: policy.Warning, Cause: cause, Shared: true, Peer: found.Node, Since: found.since,
+			Fault:   policy.Fault{Title: found.Title, Reason: found.Detail},
+			Command: "pharos audit verify",
 		}
 		if rejectsMessage(found.Note) {
 			a.Code = policy.AlarmMessagesRejected
 		}
 		if found.Kind == cluster.NoteDenied {
 			a.Code, a.Command = policy.AlarmEntriesDenied, "pharos cluster status"
-			a.Advice = "if its roles have changed, reload on every node. Otherwise its key may be stolen: remove it from the configuration"
+			a.Remedy = "if its roles have changed, reload on every node. Otherwise its key may be stolen: remove it from the configuration"
 		}
 		all = append(all, a)
 	}

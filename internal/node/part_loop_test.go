@@ -30,7 +30,7 @@ func TestTitleOfAFindingStaysWhole(t *testing.T) {
 	f := &findings{}
 	note := cluster.Note{Kind: cluster.NoteFork, Node: "edge-b", Title: "drain (ticket: 17) was signed twice", Detail: "its key is in use twice"}
 	f.add(note)
-	if list := f.alarms(); len(list) != 1 || list[0].Title != note.Title || list[0].Detail != note.Detail {
+	if list := f.alarms(); len(list) != 1 || list[0].Title != note.Title || list[0].Reason != note.Detail {
 		t.Errorf("alarms %+v, expected the title and the detail of %+v", list, note)
 	}
 }

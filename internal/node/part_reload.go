@@ -110,27 +110,33 @@ func (n *Node) configAlarms() []policy.AlarmStatus {
 	if f := s.failure; f != nil {
 		a := policy.AlarmStatus{
 			Code: policy.AlarmConfigRejected, Severity: policy.Warning, Cause: "reload", Since: f.At,
-			Title: "the configuration on disk was rejected", Separator: "; ", Detail: "the previous one stays in use",
-			Advice: "correct it, then run pharos reload", Command: "pharos check",
+			Fault: policy.Fault{
+				Title:  "the configuration on disk was rejected",
+				Effect: "the previous one stays in use",
+			},
+			Remedy:  "correct it, then run pharos reload",
+			Command: "pharos check",
 		}
 		if len(f.Problems) > 0 {
-			a.Detail += ": " + f.Problems[0].String()
+			a.Reason = f.Problems[0].String()
 		}
 		all = append(all, a)
 	}
 	if !s.confirmBy.IsZero() {
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmConfigUnconfirmed, Severity: policy.Warning, Cause: "unconfirmed", Since: s.running.loaded,
-			Title:   "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed",
+			Fault:   policy.Fault{Title: "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed"},
 			Command: "pharos reload confirm",
 		})
 	}
 	if !s.rolledBack.IsZero() {
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmConfigRolledBack, Severity: policy.Warning, Cause: "went-back", Since: s.rolledBack,
-			Title: "the configuration on disk was rejected or not confirmed", Separator: "; ",
-			Detail:  "the previous one is in use, also after a restart",
-			Advice:  "correct it if necessary, then run pharos reload",
+			Fault: policy.Fault{
+				Title:  "the configuration on disk was rejected or not confirmed",
+				Effect: "the previous one is in use, also after a restart",
+			},
+			Remedy:  "correct it if necessary, then run pharos reload",
 			Command: "pharos check --diff",
 		})
 	}

@@ -170,7 +170,7 @@ func exposedAlarms(list []policy.AlarmStatus) []policy.AlarmStatus {
 		}
 		own = append(own, policy.AlarmStatus{
 			Code: policy.AlarmCode(text(string(a.Code))), Severity: a.Severity, Cause: fmt.Sprintf("%.80s", text(a.Cause)), Since: a.Since,
-			Title: text(a.Title), Detail: text(a.Detail), Error: text(a.Error), Command: "pharos status",
+			Fault: a.Map(text), Command: "pharos status",
 		})
 	}
 	return own

@@ -47,7 +47,8 @@ func (n *Node) storesPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return s.fault.alarm(policy.AlarmStatus{
 				Code: policy.AlarmStoresFailing, Severity: policy.Warning, Cause: "stores",
-				Title: "other nodes can't reach its directories", Advice: retryAdvice,
+				Fault:  policy.Fault{Title: "other nodes can't reach its directories"},
+				Remedy: retryAdvice,
 			})
 		},
 		metrics: func(out scrape) {

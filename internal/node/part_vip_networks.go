@@ -59,8 +59,12 @@ func (n *Node) vipNetworksPart(b *builder) (part, error) {
 		for _, o := range *found.Load() {
 			if o.arp {
 				list = append(list, policy.AlarmStatus{
-					Code: policy.AlarmVIPAnswersARP, Severity: policy.Warning, Cause: "arp/" + o.vip.String(), Title: o.String(),
-					Detail: "this host answers ARP for it, so clients there ignore drains and failed checks", Advice: vipNetworksAdvice,
+					Code: policy.AlarmVIPAnswersARP, Severity: policy.Warning, Cause: "arp/" + o.vip.String(),
+					Fault: policy.Fault{
+						Title:  o.String(),
+						Effect: "this host answers ARP for it, so clients there ignore drains and failed checks",
+					},
+					Remedy: vipNetworksAdvice,
 				})
 			}
 		}

@@ -200,7 +200,7 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 	}
 	for i := range all {
 		a := &all[i]
-		a.Title, a.Detail, a.Error = firstLine(a.Title), firstLine(a.Detail), firstLine(a.Error)
+		a.Fault = a.Fault.Map(firstLine)
 	}
 	return all
 }

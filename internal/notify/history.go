@@ -14,6 +14,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 const (
@@ -211,7 +212,7 @@ func (h *History) addAlarm(p summary.Problem, since, now time.Time) {
 	if reachable, known := h.state.Sites[p.Site]; known && !reachable || h.failedOver(p.Site, now) {
 		return
 	}
-	e := api.Event{At: since, Kind: api.EventAlarm, Title: p.Headline()}
+	e := api.Event{At: since, Kind: api.EventAlarm, Title: words.Clauses(": ", p.Title, p.Reason)}
 	if before, exists := h.alarms[p.Cause]; exists {
 		h.remove(before.Event)
 		e.At = before.At

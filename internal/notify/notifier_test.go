@@ -132,7 +132,7 @@ func (w *world) has(problems ...summary.Problem) { w.view.Problems = problems }
 
 // outage returns the problem of services that are down.
 func outage(services ...string) summary.Problem {
-	p := summary.Problem{Code: policy.AlarmServiceDown, Severity: policy.Critical, Cause: "down", Title: "Services are down"}
+	p := summary.Problem{Code: policy.AlarmServiceDown, Severity: policy.Critical, Cause: "down", Fault: policy.Fault{Title: "Services are down"}}
 	for _, name := range services {
 		p.Items = append(p.Items, summary.Item{Cause: "down/" + name, Name: name, Text: "503"})
 	}
@@ -141,7 +141,9 @@ func outage(services ...string) summary.Problem {
 
 var lossyLink = summary.Problem{
 	Code: policy.AlarmLinkDegraded, Severity: policy.Warning, Cause: "link/dwdm",
-	Title: "Link dwdm is degraded", Detail: "loss 1 %", Advice: "Call the carrier.", Command: "pharos links dwdm",
+	Fault:   policy.Fault{Title: "Link dwdm is degraded", Reason: "loss 1 %"},
+	Advice:  "Call the carrier.",
+	Command: "pharos links dwdm",
 }
 
 func TestFieldsOfEvents(t *testing.T) {
@@ -408,7 +410,7 @@ func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
 func TestLostSiteIsOneNotification(t *testing.T) {
 	inWorld(t, func(w *world) {
 		alone, link := summary.Problem{Cause: "alone", Provisional: true}, summary.Problem{Cause: "link", Provisional: true}
-		site := summary.Problem{Cause: "site/a", Title: "a is down", Stage: 1, Provisional: true}
+		site := summary.Problem{Cause: "site/a", Stage: 1, Provisional: true, Fault: policy.Fault{Title: "a is down"}}
 		w.has(link)
 		w.expect(12*time.Second, "raised link")
 		w.has(link, alone)
@@ -458,5 +460,18 @@ func TestSeverityChangesWithinAStage(t *testing.T) {
 		}
 		w.has(lossyLink)
 		step(time.Minute, "raised link/dwdm", policy.Warning, "")
+	})
+}
+
+func TestHistoryHasNoRawErrors(t *testing.T) {
+	inWorld(t, func(w *world) {
+		p := lossyLink
+		p.Error, p.Detail = "dial tcp 192.0.2.1:5432: connection refused", "it was tried twice"
+		p.Ack = &summary.Ack{Author: "ann"}
+		w.has(p)
+		w.expect(time.Minute)
+		if events := w.notifier.History.Between(time.Time{}, time.Now(), nil); len(events) != 1 || events[0].Title != lossyLink.Headline() {
+			w.t.Errorf("found the events %+v, expected only the title and the reason", events)
+		}
 	})
 }

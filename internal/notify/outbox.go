@@ -131,7 +131,7 @@ func (c change) event(view summary.Summary) alert.Event {
 	case alert.Raised:
 		p, items := c.problem, itemsText(c.problem.Items)
 		e.Code, e.Severity, e.Cause, e.Since = p.Code, p.Severity, p.Cause, cmp.Or(p.Since, view.Now)
-		e.Title, e.Detail, e.Command = p.Title, cmp.Or(p.Detail, items), p.CommandText()
+		e.Title, e.Detail, e.Error, e.Command = p.Title, cmp.Or(p.Explanation(), items), p.Error, p.CommandText()
 		if e.Alarm = p.Headline(); items != "" {
 			e.Alarm += " (" + items + ")"
 		}
@@ -140,7 +140,7 @@ func (c change) event(view summary.Summary) alert.Event {
 	case alert.Cleared:
 		r := slices.MaxFunc(slices.Collect(maps.Values(c.records)), func(a, b policy.Sent) int { return a.Since.Compare(b.Since) })
 		e.Code, e.Severity, e.Cause, e.Since = r.Code, r.Severity, r.Problem, r.Since
-		e.Title, e.Detail, e.Alarm = r.Title, r.Detail, policy.Headline(r.Title, r.Separator, r.Detail)
+		e.Title, e.Detail, e.Alarm = r.Title, r.Detail, words.Clauses(": ", r.Title, r.Detail)
 	case alert.Happened:
 		if n := c.notice; n != nil {
 			e.Code, e.Severity, e.Cause, e.Since = n.Code, policy.Warning, n.Cause, n.Since
@@ -155,11 +155,14 @@ func (c change) event(view summary.Summary) alert.Event {
 		e.Title, e.Detail, e.Alarm = summary.MoveTitle(c.services), first.Evidence, summary.MoveText(c.services)
 		e.Since, _ = moveTimes(c.services)
 	}
-	f := policy.Fault{Title: e.Title, Detail: e.Detail}.Short()
-	e.Title, e.Detail = f.Title, f.Detail
-	_, e.Error = policy.CutError(e.Detail, c.problem.Error)
+	if title := []rune(e.Title); len(title) > maxTitle { // the detail then has the whole title
+		e.Title, e.Detail = string(title[:maxTitle-1])+"…", words.Clauses(": ", e.Title, e.Detail)
+	}
 	return e
 }
+
+// maxTitle is the longest title of a notification, in characters. It fits into the subject of a mail.
+const maxTitle = 80
 
 // activeEvents returns an event for each alarm that was sent and is not cleared. Code and severity
 // are those that were sent last, so they change no more often than notifications do.

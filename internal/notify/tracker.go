@@ -202,7 +202,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			c.since, c.problem.Items = since, append(c.problem.Items, item)
 			c.records[item.Cause] = policy.Sent{
 				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
-				Code: p.Code, Severity: p.Severity, Peak: peakAbove(p.Severity, old), Title: p.Title, Separator: p.Separator, Detail: p.Detail,
+				Code: p.Code, Severity: p.Severity, Peak: peakAbove(p.Severity, old), Title: p.Title, Detail: p.Explanation(),
 			}
 		}
 		if len(c.records) > 0 && (overdue || !spreading) {

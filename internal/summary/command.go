@@ -3,8 +3,10 @@ package summary
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // explain returns the command that shows the checks and votes of the first service, or of the nodes if there is none.
@@ -16,13 +18,45 @@ func explain(services []Service) string {
 }
 
 // Run is the execution of a disaster-recovery plan.
-type Run struct{ Plan, Kind string }
+type Run struct {
+	Plan, Kind string
+	Unplanned  bool // a failback that does not need its source
+}
 
 // Command returns the command line that starts the run. The operator adds the reason.
-func (r Run) Command() string { return fmt.Sprintf(`pharos %s %s --reason "…"`, r.Kind, r.Plan) }
+func (r Run) Command() string { return r.start() + ` --reason "…"` }
 
 // DryRunCommand returns the command line that checks the conditions of the run.
-func (r Run) DryRunCommand() string { return fmt.Sprintf("pharos %s %s --dry-run", r.Kind, r.Plan) }
+func (r Run) DryRunCommand() string { return r.start() + " --dry-run" }
+
+func (r Run) start() string {
+	return fmt.Sprintf("pharos %s %s%s", r.Kind, r.Plan, either(r.Unplanned, " --unplanned", ""))
+}
+
+// losesData reports whether the run leaves behind the changes that its target lacks.
+func (r Run) losesData() bool { return r.Kind == "failover" || r.Unplanned }
+
+// addCommand puts the order of a problem into words. A plan replaces a failover, because it moves the data too.
+func (v *view) addCommand(p *Problem) {
+	if p.next == nil {
+		return
+	}
+	p.Command, p.run = Describe(*p.next).Command, Planned(v.Services, p.next.Key, p.next.Metro)
+	if p.run == nil {
+		return
+	}
+	// A planned run must block the writes at its source, and copy the last changes from there.
+	sourceFails := slices.ContainsFunc(v.down, func(s Service) bool { return len(s.unwritable) > 0 || v.siteFails(s) })
+	p.run.Unplanned = p.run.Kind == "failback" && p.Code == policy.AlarmServiceDown && sourceFails
+	p.Command = p.run.Command()
+}
+
+// siteFails reports whether a service is answered with a site that is unreachable, down or lost.
+func (v *view) siteFails(s Service) bool {
+	return slices.ContainsFunc(s.Answered, func(site policy.SiteID) bool {
+		return slices.Contains([]SiteState{Unreachable, SiteDown, SiteLost}, v.siteState(*v.site(site)))
+	})
+}
 
 // Planned returns the run that does the same as a failover of the services in the scope of a key, but moves the data too. It is
 // nil if metro is "", or if none of the services has a plan. For all services, the group of that plan stands for it.
@@ -37,9 +71,9 @@ func Planned(services []policy.ServiceStatus, key string, metro policy.MetroID) 
 		switch {
 		case !inScope, metro == "", metro == s.ActiveMetro:
 		case metro == s.Plan.To:
-			return &Run{name, "failover"}
+			return &Run{Plan: name, Kind: "failover"}
 		case metro == s.Plan.From:
-			return &Run{name, "failback"}
+			return &Run{Plan: name, Kind: "failback"}
 		}
 	}
 	return nil
@@ -83,4 +117,40 @@ func (w Wait) Order() policy.Order {
 		o.Key = policy.AllServices
 	}
 	return o
+}
+
+// Text returns the services, the site and the reason of the wait.
+func (w Wait) Text(now time.Time) string {
+	subject := "service " + string(w.Services[0]) + " waits"
+	if len(w.Services) > 1 {
+		subject = fmt.Sprintf("%d services wait", len(w.Services))
+	}
+	return fmt.Sprintf("%s to return to %s: %s%s", subject, w.Site, w.Why, words.Prefix(", until ", words.Clock(w.Until, now)))
+}
+
+// Preparations returns a sentence for each copy and switchover that precedes an order.
+func Preparations(p policy.Preview) []string {
+	copies := words.Each(p.Copies, func(c policy.Copy) string { return fmt.Sprintf("First copies %s.", c) })
+	return append(copies, words.Each(p.Switches, func(s policy.Switch) string {
+		return fmt.Sprintf("First switches %s. Writes are blocked meanwhile.", s)
+	})...)
+}
+
+// SideEffects returns sentences about the links that an order cuts, and the orders that it replaces or, with clears, ends.
+func SideEffects(p policy.Preview, clears bool) (list []string) {
+	if p.Cuts != "" {
+		list = append(list, fmt.Sprintf("Cuts off %s.", p.Cuts))
+	}
+	for _, e := range p.Replaced {
+		list = append(list, either(clears, "Ends ", "Replaces ")+ReplacedText(e))
+	}
+	return list
+}
+
+// OnlyDNS returns the caution for a failover whose services have a plan, or "". See Planned.
+func OnlyDNS(services []policy.ServiceStatus, key string, metro policy.MetroID) string {
+	if run := Planned(services, key, metro); run != nil {
+		return "This changes only DNS. To move the data too, run " + run.Command()
+	}
+	return ""
 }

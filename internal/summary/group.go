@@ -2,43 +2,46 @@ package summary
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Effect is a consequence of a problem: the new state of an object, or a warning that the problem explains.
-type Effect struct {
-	Name  string           `json:"name,omitempty"` // of a database or a dataset; "" if Text names its object
-	Text  string           `json:"text"`
-	Error string           `json:"error,omitempty"` // the raw error of the warning
-	Code  policy.AlarmCode `json:"code,omitempty"`  // of the warning; "" for a state
-	Cause string           `json:"cause,omitempty"` // of the warning
+// This file alone decides which problem follows from which. Cards, notifications and metrics use its result.
 
-	database string // of the warning; see policy.AlarmStatus
-}
+// relation is the way in which a problem follows from another problem, or from a run.
+type relation int
 
-// group turns the warnings that a failed site explains into effects of that site's problem, and
-// omits those that belong to a planned run. A critical problem always stays: it needs an operator.
-func (v *view) group(all []Problem) []Problem {
+const (
+	unrelated relation = iota
+	// A consequence is on the card of its cause. It may need an operator, so it has its own notification.
+	consequence
+	// A symptom ends with its cause, and has no notification. It is no longer a problem, but an Effect.
+	symptom
+)
+
+// group sets Follows of the consequences, and turns the symptoms into effects of their causes.
+func (v *view) group(all []Problem) (list []Problem) {
+	var causes []*Problem
+	for i := range all {
+		causes = append(causes, &all[i])
+	}
+	slices.SortStableFunc(causes, func(a, b *Problem) int { return cmp.Compare(depth(*a), depth(*b)) })
+	relations := map[*Problem]relation{}
+	for n, p := range causes {
+		p.Follows, relations[p] = v.causeOf(*p, causes[:n])
+		p.Provisional = p.Provisional && (p.Severity != policy.Critical || p.Code == policy.AlarmServiceDown)
+	}
 	effects := map[string][]Effect{} // by the cause of the problem
-	var list []Problem
-	for _, p := range all {
-		i := slices.IndexFunc(all, func(by Problem) bool {
-			return slices.ContainsFunc(by.explains, func(site policy.SiteID) bool { return slices.Contains(p.dependsOn, site) })
-		})
-		switch {
-		case p.Severity == policy.Critical:
-			p.Provisional = p.Provisional && p.Code == policy.AlarmServiceDown
+	for i, p := range all {
+		if relations[&all[i]] != symptom {
 			list = append(list, p)
-		case i >= 0:
-			effects[all[i].Cause] = append(effects[all[i].Cause], Effect{Text: p.Brief(), Error: p.Error, Code: p.Code, Cause: p.Cause, database: p.database})
-		case !v.partOfRun(p):
-			list = append(list, p)
+			continue
 		}
+		effect := Effect{Text: p.WithoutError().Headline(), Error: p.Error, Code: p.Code, Cause: p.Cause, database: p.database}
+		effects[p.Follows] = append(effects[p.Follows], effect)
 	}
 	for i, p := range list {
 		list[i].Effects = append(p.Effects, effects[p.Cause]...)
@@ -46,8 +49,64 @@ func (v *view) group(all []Problem) []Problem {
 	return list
 }
 
-// partOfRun reports whether a fault has begun during a run that causes such faults of its database.
-func (v *view) partOfRun(p Problem) bool {
+// depth is lower for the problems that can explain others.
+func depth(p Problem) int {
+	order := []policy.AlarmCode{
+		policy.AlarmServiceDown, policy.AlarmQuorumLost, policy.AlarmSiteLost, policy.AlarmSiteDown, policy.AlarmSiteUnreachable,
+		policy.AlarmLinkDown, policy.AlarmNoRedundancy, policy.AlarmPrimaryDown, policy.AlarmRunsAlone,
+	}
+	if p.Ending {
+		return len(order) + 1
+	}
+	return slices.Index(append(order, p.Code), p.Code)
+}
+
+// causeOf returns the cause from which a problem follows: a failed site, a run, or another of the candidates.
+// The cause is "" for a symptom of a run, which is only omitted.
+func (v *view) causeOf(p Problem, candidates []*Problem) (string, relation) {
+	if p.Severity != policy.Critical { // a critical problem always needs an operator
+		for _, c := range candidates {
+			if overlap(p.dependsOn, c.explains) { // whatever its age: it can't end while that site is down
+				return c.Cause, symptom
+			}
+		}
+		if v.isSymptomOfRun(p) {
+			return "", symptom
+		}
+	}
+	for _, r := range v.runs {
+		if v.followsRun(p, r) {
+			return RunCause(r.ID), consequence
+		}
+	}
+	for _, c := range candidates {
+		// Only a cause with a card can stand for other problems. The card of a run takes over that of the outage.
+		if v.isOutage(*c) && v.followsOutage(p, *c) || c.Follows == "" && !v.isOutage(*c) && v.follows(p, *c) {
+			return cmp.Or(c.Follows, c.Cause), consequence
+		}
+	}
+	return "", unrelated
+}
+
+func overlap(a, b []policy.SiteID) bool {
+	return slices.ContainsFunc(a, func(site policy.SiteID) bool { return slices.Contains(b, site) })
+}
+
+// predates reports whether a problem is known to have begun well before a time. Its cause must then be another.
+func (p Problem) predates(t time.Time) bool { return !p.Since.IsZero() && t.Sub(p.Since) > sameFailure }
+
+// isAbout reports whether a problem is a fault of a database, or of its backups.
+func (p Problem) isAbout(database string) bool {
+	return p.database == database || strings.HasPrefix(p.Cause, "database/"+database+"/")
+}
+
+// stopsWrites reports whether a problem is the outage of one of some databases.
+func (p Problem) stopsWrites(databases []string) bool {
+	return (p.Code == policy.AlarmPrimaryDown || p.Code == policy.AlarmNoWrites) && slices.Contains(databases, p.database)
+}
+
+// isSymptomOfRun reports whether a fault has begun during a planned run that causes such faults of its database.
+func (v *view) isSymptomOfRun(p Problem) bool {
 	backup := p.Code == policy.AlarmCopyFailing || p.Code == policy.AlarmCopyLate || p.Code == policy.AlarmCopyAtRisk
 	return slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
 		// Only the fence stops the log, and the steps before it can take hours.
@@ -55,83 +114,67 @@ func (v *view) partOfRun(p Problem) bool {
 	})
 }
 
-// sameFailure is the longest time by which a failover can precede the finding that a site is down.
-const sameFailure = time.Minute
+// followsRun reports whether a run causes a problem, or is about to end it. The command that starts a
+// run must not be suggested again.
+func (v *view) followsRun(p Problem, r ActiveRun) bool {
+	if r.raises(p.Cause) {
+		return true
+	}
+	if v.abandoned(r) || r.Undoes || v.siteState(*v.site(r.To)) == Unreachable {
+		return false
+	}
+	explainsOutage := r.Rescues || r.Fenced && v.decides() // a fence can fail the health checks
+	switch {
+	case v.isOutage(p):
+		return explainsOutage && !slices.ContainsFunc(v.down, func(s Service) bool { return !r.moves(s) })
+	case p.Severity == policy.Critical:
+		return explainsOutage && p.stopsWrites(r.Databases)
+	case p.Code == policy.AlarmNoRedundancy:
+		return !slices.ContainsFunc(p.Items, func(i Item) bool { return !slices.Contains(r.Services, policy.ServiceID(i.Name)) })
+	}
+	older := !p.Since.IsZero() && p.Since.Before(r.Started)
+	// Until its fence, a run changes nothing at its databases.
+	return r.Fenced && !older && slices.ContainsFunc(r.Databases, p.isAbout)
+}
 
-// siteEffects returns the state of the services, databases and datasets after the failure of a site.
-func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Service) (list []Effect) {
-	moved := slices.DeleteFunc(slices.Clone(v.databases), func(d policy.DatabaseStatus) bool {
-		return d.Failover.From != site || since.Sub(d.Failover.Opened) > sameFailure || d.Writes.State != policy.Writable
+// isOutage reports whether a problem is that of the services that are down. The report of another node may have any code.
+func (v *view) isOutage(p Problem) bool { return p.Code == policy.AlarmServiceDown && len(v.down) > 0 }
+
+// followsOutage reports whether a problem is a cause of the outage of services, or follows from such a cause.
+func (v *view) followsOutage(p, outage Problem) bool {
+	if p.Severity == policy.Critical {
+		return p.stopsWrites(v.handledDatabases(outage))
+	}
+	atFailingSite := overlap(p.sites, v.failing) && p.Code != policy.AlarmSiteLost
+	aboutDatabase := slices.ContainsFunc(v.unwritable, p.isAbout) && !p.predates(outage.Since)
+	return p.Ending || atFailingSite || aboutDatabase
+}
+
+// follows reports whether a problem is a consequence of another.
+func (v *view) follows(p, cause Problem) bool {
+	switch {
+	case p.Code == policy.AlarmPrimaryDown: // the nodes that could replace it are out of reach too
+		return cause.Code == policy.AlarmQuorumLost && v.primaryAmong(p.database, cause.sites)
+	case p.Severity == policy.Critical:
+		return false
+	case p.Ending: // it needs no operator
+		return true
+	case p.predates(cause.Since) && p.Code != policy.AlarmNoRedundancy:
+		return false
+	case cause.Code == policy.AlarmNoRedundancy: // a drained site still works
+		return overlap(p.dependsOn, cause.sites) && (p.Code == policy.AlarmRunsAlone || p.Code == policy.AlarmFailoverImpossible)
+	case p.Code == policy.AlarmNoRedundancy:
+		elsewhere := slices.ContainsFunc(p.lacks, func(site policy.SiteID) bool { return !slices.Contains(cause.sites, site) })
+		return len(cause.sites) > 0 && p.next == nil && !elsewhere
+	case cause.Code == policy.AlarmRunsAlone, cause.Code == policy.AlarmPrimaryDown:
+		about := p.Code == policy.AlarmPlanWouldFail || p.isAbout(cause.database)
+		return about && (len(cause.dependsOn) == 0 || slices.Contains(p.dependsOn, cause.dependsOn[0]))
+	}
+	return overlap(p.dependsOn, cause.sites)
+}
+
+func (v *view) primaryAmong(database string, sites []policy.SiteID) bool {
+	return slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
+		return d.Database == database && overlap(d.Writes.Sites, sites)
 	})
-	var outage time.Duration
-	for _, s := range affected {
-		outage = max(outage, v.outageTime(s, site, since, moved))
-	}
-	text := fmt.Sprintf("%d services are up, without redundancy.", len(affected))
-	if len(affected) == 1 {
-		text = fmt.Sprintf("%s is up%s, without redundancy.", affected[0].Service, words.Prefix(" at ", words.And(affected[0].Answered)))
-	}
-	if outage > 0 {
-		text += fmt.Sprintf(" %s: %s.", either(len(affected) == 1, "Outage", "Longest outage"), words.Lag(outage))
-	}
-	if len(affected) > 0 {
-		list = append(list, Effect{Text: text})
-	}
-	for _, d := range moved {
-		text := fmt.Sprintf("primary at %s; no data was lost%s", words.And(d.Writes.Sites), policy.UnlessCrashed(d.Failover.CrashUnsafe))
-		list = append(list, Effect{Name: d.Database, Text: text})
-	}
-	for _, d := range v.datasets {
-		if after, awaited := d.Awaited[site]; awaited {
-			files := policy.FilesAfter(site, after, func(t time.Time) string { return t.UTC().Format(time.TimeOnly) })
-			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns, and rows can name them until then", d.Source, files)})
-		}
-	}
-	return list
-}
-
-// outageTime returns the time from the failure of a site until a service had working endpoints and
-// databases again, without the TTL. It is 0 if the service had no outage, or this node has missed its start.
-func (v *view) outageTime(s Service, site policy.SiteID, since time.Time, moved []policy.DatabaseStatus) time.Duration {
-	var starts []time.Time
-	var end time.Time
-	for _, d := range moved {
-		if slices.Contains(d.NeededBy, s.Service) {
-			starts, end = append(starts, d.Failover.Failed), latest(end, d.Failover.Opened)
-		}
-	}
-	if st := s.status; st.Reason == policy.MoveFailover && slices.Contains(st.From, site) && since.Sub(st.Moved) <= sameFailure {
-		end = latest(end, st.Moved)
-		for _, e := range st.Endpoints {
-			failed := decisiveTarget(e.At(site)).FailingSince
-			if slices.Contains(e.Sites, site) && failed.Before(st.Moved) && st.Moved.Sub(failed) <= sameFailure {
-				starts = append(starts, failed)
-			}
-		}
-	}
-	if len(starts) == 0 {
-		return 0
-	}
-	return end.Sub(slices.MinFunc(starts, time.Time.Compare))
-}
-
-// String returns an effect as one line.
-func (e Effect) String() string {
-	return after("", e.Name, ": ") + e.Text + words.Prefix(": ", e.Error)
-}
-
-// oneOfEach keeps the first report of the worst stage of each fault, with the sites that any of its reports depends on.
-func oneOfEach(reports []Problem) (list []Problem) {
-	slices.SortFunc(reports, func(a, b Problem) int {
-		return cmp.Or(cmp.Compare(a.Cause, b.Cause), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), cmp.Compare(a.Headline(), b.Headline()))
-	})
-	for _, p := range reports {
-		if last := len(list) - 1; last < 0 || list[last].Cause != p.Cause {
-			list = append(list, p)
-		} else if list[last].Code == p.Code {
-			list[last].dependsOn = slices.Concat(list[last].dependsOn, p.dependsOn)
-			list[last].Ending = list[last].Ending && p.Ending
-		}
-	}
-	return list
 }

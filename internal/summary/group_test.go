@@ -15,7 +15,7 @@ func causes(s Summary) []string {
 }
 
 func warning(cause string, dependsOn ...policy.SiteID) policy.AlarmStatus {
-	return policy.AlarmStatus{Code: "test", Severity: policy.Warning, Cause: cause, Title: cause + " fails", Shared: true, Since: noon, DependsOn: dependsOn}
+	return policy.AlarmStatus{Code: "test", Severity: policy.Warning, Cause: cause, Shared: true, Since: noon, DependsOn: dependsOn, Fault: policy.Fault{Title: cause + " fails"}}
 }
 
 func TestLostSiteExplainsItsEffects(t *testing.T) {
@@ -40,7 +40,7 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	}
 	want := []string{
 		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost, unless MyISAM tables have lost rows in a crash",
-		"uploads: now copied from city-b; files written at city-a after 11:58:51 follow when it returns, and rows can name them until then", "Link fails",
+		"uploads: now copied from city-b; files written at city-a after 11:58:51 UTC follow when it returns, and rows can name them until then", "Link fails",
 	}
 	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {
 		t.Error(diff)

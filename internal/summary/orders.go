@@ -14,7 +14,12 @@ import (
 func (v *view) orderProblems() []Problem {
 	var list []Problem
 	add := func(code policy.AlarmCode, kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
-		list = append(list, Problem{Code: code, Cause: "order/" + string(kind) + "/" + key, Severity: policy.Warning, Title: title, Advice: text, next: next, Since: since})
+		list = append(list, Problem{
+			Code: code, Cause: "order/" + string(kind) + "/" + key, Severity: policy.Warning, Since: since,
+			Fault:  policy.Fault{Title: title},
+			Advice: text,
+			next:   next,
+		})
 	}
 	for _, o := range v.Overrides {
 		if !o.Suspended && (o.Problem != "" || o.EndsSoon) {
@@ -23,7 +28,7 @@ func (v *view) orderProblems() []Problem {
 	}
 	for _, d := range v.Drains {
 		if len(d.Frees) > 0 {
-			add(policy.AlarmOrderExpiring, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), d.Expires.UTC().Format(clockFormat)),
+			add(policy.AlarmOrderExpiring, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), v.minute(d.Expires)),
 				fmt.Sprintf("Then %s can get traffic again.", shorten(d.Frees)), &policy.Order{Kind: policy.KindDrain, Key: d.Key, For: 4 * time.Hour}, d.Given)
 		}
 	}
@@ -54,7 +59,7 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 	if plain {
 		p.Command = "pharos explain " + strings.TrimSuffix(o.Names[0], ".")
 	}
-	subject, at := "The override of "+object(o.Key), o.Expires.UTC().Format(clockFormat)
+	subject, at := "The override of "+object(o.Key), v.minute(o.Expires)
 	switch {
 	case o.Problem == "":
 		p.Title, p.Advice = subject+" expires at "+at, fmt.Sprintf("%s: %s.", o.Author, strings.TrimSuffix(o.Reason, "."))
@@ -94,9 +99,11 @@ func (v *view) conflictProblems() []Problem {
 			continue
 		}
 		list = append(list, Problem{
-			Code: policy.AlarmOrderConflict, Cause: key, Severity: policy.Warning, Since: c.Since, Items: []Item{item},
-			Title:  fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
-			Advice: fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner), next: &policy.Order{Kind: policy.KindAck, Key: key},
+			Code: policy.AlarmOrderConflict, Cause: key, Severity: policy.Warning, Since: c.Since,
+			Fault:  policy.Fault{Title: fmt.Sprintf("Two operators gave different orders for %s", object(c.Key))},
+			Advice: fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner),
+			Items:  []Item{item},
+			next:   &policy.Order{Kind: policy.KindAck, Key: key},
 		})
 	}
 	return list
@@ -107,8 +114,10 @@ func (v *view) nodeProblems() []Problem {
 	var list []Problem
 	if !v.IsolatedSince.IsZero() && !v.allFail {
 		list = append(list, Problem{
-			Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(v.Node), Severity: policy.Warning, Since: v.IsolatedSince, Title: fmt.Sprintf("All health checks of %s fail", v.Node),
-			Advice: "The fault is probably its own network. Its votes do not count until a check succeeds.", Command: explain(v.services),
+			Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(v.Node), Severity: policy.Warning, Since: v.IsolatedSince,
+			Fault:   policy.Fault{Title: fmt.Sprintf("All health checks of %s fail", v.Node)},
+			Advice:  "The fault is probably its own network. Its votes do not count until a check succeeds.",
+			Command: explain(v.services),
 		})
 	}
 	for _, m := range v.Members {
@@ -117,8 +126,10 @@ func (v *view) nodeProblems() []Problem {
 		}
 		if m.Isolated && !v.allFail {
 			list = append(list, Problem{
-				Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(m.Node), Severity: policy.Warning, Title: fmt.Sprintf("All health checks of %s fail", m.Node),
-				Advice: "The fault is probably its own network. Its votes do not count until a check succeeds.", Node: m.Node, Command: "pharos status",
+				Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(m.Node), Severity: policy.Warning, Node: m.Node,
+				Fault:   policy.Fault{Title: fmt.Sprintf("All health checks of %s fail", m.Node)},
+				Advice:  "The fault is probably its own network. Its votes do not count until a check succeeds.",
+				Command: "pharos status",
 			})
 		}
 		for _, files := range []struct {
@@ -127,8 +138,10 @@ func (v *view) nodeProblems() []Problem {
 		}{{"configuration", "configurations", m.SameConfig}, {"zones", "zones", m.SameZones}} {
 			if !files.same {
 				list = append(list, Problem{
-					Code: policy.AlarmFilesDiffer, Cause: "differs/" + files.key, Severity: policy.Warning, Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
-					Advice: "Copy the same files to every node, then reload.", Command: "pharos reload",
+					Code: policy.AlarmFilesDiffer, Cause: "differs/" + files.key, Severity: policy.Warning,
+					Fault:   policy.Fault{Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name)},
+					Advice:  "Copy the same files to every node, then reload.",
+					Command: "pharos reload",
 				})
 			}
 		}
@@ -144,20 +157,20 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 		for _, f := range r.Faults {
 			p := Problem{
 				Code: f.Code, Cause: string(r.Node) + "/" + f.Cause, Severity: policy.Warning, Stage: f.Stage, Since: f.Since, Command: f.Command,
-				Title: fmt.Sprintf("%s: %s", r.Node, f.Title), Separator: f.Separator, Detail: f.Detail, Error: f.Error,
-				reason: f.Reason, risk: f.Risk, dependsOn: f.DependsOn, database: f.Database, Provisional: len(f.DependsOn) > 0, Ending: f.Ending,
+				Fault: f.Fault, dependsOn: f.DependsOn, database: f.Database, Provisional: len(f.DependsOn) > 0, Ending: f.Ending,
 			}
+			p.Title = fmt.Sprintf("%s: %s", r.Node, f.Title)
 			if f.Severity == policy.Critical { // a report of another node may have any value
 				p.Severity = policy.Critical
 			}
-			if f.Advice != "" {
-				p.Advice = words.Capital(f.Advice) + "."
+			if f.Remedy != "" {
+				p.Advice = words.Sentence(f.Remedy)
 			}
 			switch {
 			case f.Code == policy.AlarmMessagesRejected:
 				p.Cause, p.Node, p.Command = f.Cause, f.Peer, "pharos cluster key show"
-				p.Title, p.Detail = fmt.Sprintf("The other nodes reject messages of %s", f.Peer), ""
-				p.Advice = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload. Reason: %s.", f.Peer, f.Headline())
+				p.Fault = policy.Fault{Title: fmt.Sprintf("The other nodes reject messages of %s", f.Peer), Detail: f.Headline()}
+				p.Advice = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload.", f.Peer)
 			case f.Shared:
 				p.Cause, p.Title = f.Cause, words.Capital(f.Title)
 			case r.Node != v.Node && f.Command != "":
@@ -165,17 +178,43 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			default:
 				p.Reporter = r.Node
 			}
+			v.adviseUndrain(&p)
 			list = append(list, p)
 		}
 	}
 	return oneOfEach(list)
 }
 
+// adviseUndrain sets the next step for a pair that stays out of sync because the site of its replica is drained.
+func (v *view) adviseUndrain(p *Problem) {
+	if p.Code != policy.AlarmRunsAlone || len(p.dependsOn) != 1 {
+		return
+	}
+	if d := v.siteDrain(p.dependsOn[0]); d != nil && v.siteState(*v.site(p.dependsOn[0])) == SiteDrained {
+		p.Advice = fmt.Sprintf("%s is drained by %s. %s", p.dependsOn[0], d.Author, endDrain)
+		p.next = undrain(d)
+	}
+}
+
+const endDrain = "End the drain when that work is done."
+
+func undrain(d *policy.DrainStatus) *policy.Order {
+	return &policy.Order{Kind: policy.KindDrain, Key: d.Key, Clear: true}
+}
+
+// siteDrain returns the drain of a whole site, nil if there is none.
+func (v *view) siteDrain(site policy.SiteID) *policy.DrainStatus {
+	if i := slices.IndexFunc(v.Drains, func(d policy.DrainStatus) bool { return d.Key == policy.SiteScope(site).String() }); i >= 0 {
+		return &v.Drains[i]
+	}
+	return nil
+}
+
 // ReplacedText describes an order that another order ends or replaces: "the drain of city-a by ann, without expiry: power".
 func ReplacedText(e policy.Entry) string {
 	end := "without expiry"
 	if !e.Expires.IsZero() {
-		end = "until " + e.Expires.UTC().Format("2006-01-02 "+clockFormat)
+		end = "until " + e.Expires.UTC().Format("2006-01-02 15:04 UTC")
 	}
 	return fmt.Sprintf("the %s of %s by %s, %s: %s", e.Kind, object(e.Key), e.Author, end, e.Reason)
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -15,7 +14,6 @@ import (
 // downtime has the services that are down, with the sites and the databases that fail them.
 type downtime struct {
 	down       []Service
-	isDown     map[policy.ServiceID]bool
 	failing    []policy.SiteID
 	unwritable []string // needed databases that are not known to accept writes
 }
@@ -41,23 +39,63 @@ func (v *view) findDowntime() (o downtime) {
 			o.unwritable = append(o.unwritable, d.Database)
 		}
 	}
-	o.isDown, o.failing = down, slices.Collect(maps.Keys(sites))
+	o.failing = slices.Collect(maps.Keys(sites))
 	return o
 }
 
-// outageCard returns the card of the services that are down. It stands for the failed sites and
-// databases behind them, as far as its next step deals with these.
-func (s *screen) outageCard(c Card, p Problem) Card {
-	first := s.down[max(0, slices.IndexFunc(s.down, func(v Service) bool { return v.unanswered && v.follows == nil }))]
-	var handled []string // databases
-	switch {
-	case p.run != nil:
-		handled = s.unwritable
-	case p.next == nil && len(first.unwritable) > 0:
-		handled = []string{first.unwritable[0].Database}
+// outageTitle names the services that are down, and those that are only unreachable.
+func (v *view) outageTitle() string {
+	down := slices.DeleteFunc(slices.Clone(v.down), Service.Unreachable)
+	unreachable := slices.DeleteFunc(slices.Clone(v.down), func(s Service) bool { return !s.Unreachable() })
+	state := func(list []Service, text string) string {
+		if !slices.ContainsFunc(list, func(s Service) bool { return !s.unanswered || !s.worksOverIPv6() }) {
+			text += " over IPv4"
+		}
+		switch len(list) {
+		case 0:
+			return ""
+		case 1:
+			return fmt.Sprintf("%s is %s", list[0].Service, text)
+		case len(v.services):
+			return fmt.Sprintf("All %d services are %s", len(list), text)
+		}
+		return fmt.Sprintf("%d of %d services are %s", len(list), len(v.services), text)
 	}
-	covered := s.cover(&c, func(o Problem) bool { return s.partOfOutage(o, handled) })
-	reason, risk, advice := s.outageReason(first), s.lossOfFailover(p), p.caveat
+	return words.Clauses(", and ", state(down, "down"), state(unreachable, "unreachable from here"))
+}
+
+// cutOffSites returns the sites without contact at which services may still work.
+func (v *view) cutOffSites() (sites []policy.SiteID) {
+	for _, s := range v.down {
+		sites = words.Unique(append(sites, s.cutOff...))
+	}
+	return sites
+}
+
+// noContact returns the sentence that sites do not respond; "" without sites.
+func (v *view) noContact(sites []policy.SiteID) string {
+	return after("", words.And(sites), fmt.Sprintf(" %s not respond to %s.", words.Plural(len(sites), "does", "do"), v.ownSite))
+}
+
+// firstDown returns the service whose outage the card explains. The name of a database says less than an application.
+func (v *view) firstDown() Service {
+	return v.down[max(0, slices.IndexFunc(v.down, func(s Service) bool { return s.unanswered && s.follows == nil }))]
+}
+
+// handledDatabases returns the databases without writes that the next step of the outage deals with.
+func (v *view) handledDatabases(outage Problem) []string {
+	switch first := v.firstDown(); {
+	case outage.run != nil:
+		return v.unwritable
+	case outage.next == nil && len(first.unwritable) > 0:
+		return []string{first.unwritable[0].Database}
+	}
+	return nil
+}
+
+// outageCard completes the card of the services that are down. covered are the failed sites and databases behind them.
+func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
+	reason, risk, advice := s.outageReason(s.firstDown()), s.lossOfFailover(p), p.caveat
 	var alike []string
 	for _, v := range s.down {
 		if s.outageReason(v) == reason {
@@ -67,8 +105,7 @@ func (s *screen) outageCard(c Card, p Problem) Card {
 	// Without an order that helps, the alarm of the database has the next step.
 	if i := slices.IndexFunc(covered, func(o Problem) bool { return o.Severity == policy.Critical }); i >= 0 && p.next == nil {
 		db := covered[i]
-		reason = fmt.Sprintf("%s.%s", db.Title, after(" No automatic failover: ", db.reason, "."))
-		risk, advice, c.Command = after("", db.risk, "."), cmp.Or(db.Advice, firstClause(db.Explanation)), db.CommandText()
+		reason, risk, advice, c.Command = words.Clauses(": ", db.Title, db.Reason)+".", db.effectText(), db.Advice, db.CommandText()
 		if risk == "" {
 			advice = addSentence(advice, s.newestCopy(db.database))
 		}
@@ -76,7 +113,8 @@ func (s *screen) outageCard(c Card, p Problem) Card {
 	if len(s.down) > 1 && len(alike) < len(s.services) {
 		reason = shorten(alike) + ": " + reason
 	}
-	c.Lines = fit(c, sentence{reason, true}, sentence{risk, true}, sentence{advice, true}, sentence{s.check(p), true})
+	check := s.check(p)
+	c.Lines = fit(c, sentence{reason, check == ""}, sentence{risk, true}, sentence{advice, true}, sentence{check, true})
 	return c
 }
 
@@ -88,42 +126,32 @@ func (s *screen) newestCopy(database string) string {
 			best = c
 		}
 	}
-	return after(fmt.Sprintf("The replica at %s has the changes up to ", best.Site), clockTime(best.CompleteTo), ".")
-}
-
-// partOfOutage reports whether a problem is a cause of the services that are down, or follows from such a cause. Of
-// the critical problems, only the outages of some databases are.
-func (s *screen) partOfOutage(p Problem, databases []string) bool {
-	if p.Severity == policy.Critical {
-		return (p.Code == policy.AlarmPrimaryDown || p.Code == policy.AlarmNoWrites) && slices.Contains(databases, p.database)
-	}
-	there := slices.ContainsFunc(p.sites, func(site policy.SiteID) bool { return slices.Contains(s.failing, site) })
-	return p.Ending || there && p.Code != policy.AlarmSiteLost || slices.ContainsFunc(s.unwritable, p.isAbout)
+	return after(fmt.Sprintf("The replica at %s has the changes up to ", best.Site), s.clock(best.CompleteTo), ".")
 }
 
 // outageReason returns the reason why a service is down.
 func (s *screen) outageReason(v Service) string {
-	if gone, _ := s.unreachableSites(); v.unanswered && !s.decides() && len(gone) > 0 {
-		return fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), s.ownSite)
+	if v.Unreachable() {
+		return s.noContact(v.cutOff)
 	}
 	if len(v.unwritable) > 0 && (!v.unanswered || v.follows != nil) {
-		return firstClause(writesText(v.unwritable[0]))
+		return writesText(v.unwritable[0]).Text + "."
 	}
 	var failing []policy.SiteID
 	var result, other string
 	for _, c := range v.Cells {
 		switch {
-		case s.site(c.Site).Metro != v.Metro, c.State == Up:
+		case s.site(c.Site).Metro != v.Metro && !c.Answered, c.State == Up:
 		case c.State == Down:
 			failing, result = append(failing, c.Site), cmp.Or(result, c.Reason)
 		default:
-			other = cmp.Or(other, firstClause(s.cellText(c)))
+			other = cmp.Or(other, strings.TrimSuffix(s.cellText(c), ".")+".")
 		}
 	}
 	if v.override != "" {
 		other = words.Sentence(s.overrideNote(v.override))
 	}
-	return addSentence(after("The health checks fail in ", words.And(words.Unique(failing)), words.Prefix(": ", firstClause(result))+either(result == "", ".", "")), other)
+	return addSentence(after("The health checks fail in ", words.And(words.Unique(failing)), words.Prefix(": ", result)+"."), other)
 }
 
 // maxAtRisk limits the databases and datasets that a card names.
@@ -132,28 +160,18 @@ const maxAtRisk = 2
 // lossOfFailover returns the changes that the suggested failover to another metro may lose, or "" if there is no such
 // step or no data. It names no upper limit: a source that is only cut off continues to accept writes.
 func (s *screen) lossOfFailover(p Problem) string {
-	if p.next == nil || p.next.Kind != policy.KindActiveMetro {
+	if p.next == nil || p.next.Kind != policy.KindActiveMetro || p.run != nil && !p.run.losesData() {
 		return ""
 	}
-	needs := func(c Copy) bool {
-		users := c.Services
-		if i := slices.IndexFunc(s.databases, func(d policy.DatabaseStatus) bool { return d.Database == c.Name }); users == nil && i >= 0 {
-			users = s.databases[i].NeededBy
-		}
-		return slices.ContainsFunc(users, func(id policy.ServiceID) bool { return s.isDown[id] })
-	}
-	copies := slices.DeleteFunc(slices.Clone(s.copies), func(c Copy) bool { return s.site(c.Site).Metro != p.next.Metro || !needs(c) })
+	copies := s.copiesFor(s.down, p.next.Metro)
 	slices.SortStableFunc(copies, func(a, b Copy) int { return a.CompleteTo.Compare(b.CompleteTo) }) // the largest loss first
 	copies = slices.CompactFunc(copies, func(a, b Copy) bool { return a.Name == b.Name })            // of several plans
 	var parts []string
 	for _, c := range copies[:min(len(copies), maxAtRisk)] {
-		switch {
-		case c.CompleteTo.IsZero():
+		if c.CompleteTo.IsZero() {
 			parts = append(parts, "an unknown part of "+c.Name)
-		case s.Now.Sub(c.CompleteTo) > 12*time.Hour:
-			parts = append(parts, c.Name+" after "+c.CompleteTo.UTC().Format(time.DateOnly+" "+clockFormat))
-		default:
-			parts = append(parts, c.Name+" after "+clockTime(c.CompleteTo))
+		} else {
+			parts = append(parts, c.Name+" after "+s.clock(c.CompleteTo))
 		}
 	}
 	if more := len(copies) - maxAtRisk; more > 0 {

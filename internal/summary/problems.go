@@ -18,12 +18,12 @@ func (v *view) problems(reports []NodeReport) []Problem {
 		return slices.ContainsFunc(sites, func(s Problem) bool { return s.Cause == f.Cause })
 	})
 	list := slices.Concat(
-		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed), v.standbyProblem(failed), v.manualReturns(),
+		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed, faults), v.standbyProblem(failed), v.manualReturns(),
 		v.returnsAfterCopies(), v.ipv6Problem(),
 		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), faults,
 	)
 	for i := range list {
-		list[i].split()
+		v.addCommand(&list[i])
 	}
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
 	return v.group(list)
@@ -155,7 +155,8 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 			p.Advice, p.Command = fmt.Sprintf("No vote from %s.", words.And(s.Nodes)), "pharos cluster status"
 			if f, found := isolatingFault(reports, s.Site); found { // only the link has failed
 				p.Code, p.Cause, p.Stage, p.Command, p.Site = f.Code, f.Cause, f.Stage, f.Command, ""
-				p.Title, p.Separator, p.Detail = words.Capital(f.Title), f.Separator, f.Detail
+				p.Fault = f.Fault
+				p.Title = words.Capital(f.Title)
 			}
 			if s.Endpoints > 0 && s.Up == s.Endpoints {
 				p.caveat = "Its endpoints are up, so no traffic moves."
@@ -234,8 +235,12 @@ func (v *view) lostQuorum() []Problem {
 	gone, since := v.unreachableSites()
 	p := Problem{
 		Code: policy.AlarmQuorumLost, Cause: "quorum", Severity: policy.Warning, Since: since, sites: gone,
-		Title: "Quorum lost", Detail: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
-		Advice: "Automatic failover is off and answers are frozen. Your orders work as usual.", Command: "pharos cluster status",
+		Fault: policy.Fault{
+			Title:  "Quorum lost",
+			Reason: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
+		},
+		Advice:  "Automatic failover is off and answers are frozen. Your orders work as usual.",
+		Command: "pharos cluster status",
 	}
 	var working []policy.SiteID // their endpoints respond
 	for _, s := range v.sites {
@@ -266,9 +271,9 @@ func (v *view) waitingNodes() []Problem {
 			continue
 		}
 		p := Problem{
-			Code: policy.AlarmNodeWaiting, Cause: "waiting/" + string(m.Node), Severity: policy.Warning, Since: m.Since,
-			Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node),
-			Node:  m.Node, Command: "pharos status",
+			Code: policy.AlarmNodeWaiting, Cause: "waiting/" + string(m.Node), Severity: policy.Warning, Since: m.Since, Node: m.Node,
+			Fault:   policy.Fault{Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node)},
+			Command: "pharos status",
 		}
 		if m.Node == v.Node {
 			p.Severity, p.Node, p.Command = policy.Critical, "", "pharos cluster status"
@@ -289,35 +294,17 @@ func (v *view) downServices() []Problem {
 		return nil // this node answers SERVFAIL, the others do not
 	}
 	p := Problem{Code: policy.AlarmServiceDown, Cause: "down", Severity: policy.Critical}
-	var down []Service
-	for _, s := range v.services {
-		if s.down() {
-			item := v.downItem(s)
-			down, p.Items, p.Since = append(down, s), append(p.Items, item), latest(p.Since, item.Since)
-		}
+	down := v.down
+	for _, s := range down {
+		item := v.downItem(s)
+		p.Items, p.Since = append(p.Items, item), latest(p.Since, item.Since)
 	}
 	if len(down) == 0 {
 		return nil
 	}
 	p.Provisional = !slices.ContainsFunc(down, func(s Service) bool { return !v.awaitsFailover(s) })
 	unanswered := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !s.unanswered })
-	state := "down"
-	gone, _ := v.unreachableSites()
-	if !v.decides() && len(gone) > 0 && len(unanswered) > 0 {
-		state = "unreachable"
-		p.Advice = fmt.Sprintf("%s %s not respond to %s.", words.And(gone), words.Plural(len(gone), "does", "do"), v.ownSite)
-	}
-	if !slices.ContainsFunc(down, func(s Service) bool { return !s.unanswered || !s.worksOverIPv6() }) {
-		state += " over IPv4"
-	}
-	switch {
-	case len(down) == 1:
-		p.Title = fmt.Sprintf("%s is %s", down[0].Service, state)
-	case len(down) == len(v.services):
-		p.Title = fmt.Sprintf("All %d services are %s", len(down), state)
-	default:
-		p.Title = fmt.Sprintf("%d of %d services are %s", len(down), len(v.services), state)
-	}
+	p.Title, p.Advice = v.outageTitle(), v.noContact(v.cutOffSites())
 	if len(unanswered) > 0 {
 		v.adviseAnswers(&p, unanswered)
 	} else {
@@ -339,7 +326,7 @@ func (v *view) adviseAnswers(p *Problem, down []Service) {
 		p.next, p.Command = nil, "pharos databases"
 		p.caveat = addSentence(p.caveat, fmt.Sprintf("An automatic failover of %s is under way: wait a few seconds.", shorten(v.failingOver)))
 	} else if c := v.drainedStandby(down[0]); c != nil && down[0].follows == nil && p.next == nil && len(v.rejected) == 0 {
-		p.next = &policy.Order{Kind: policy.KindDrain, Key: c.drain.Key, Clear: true}
+		p.next = undrain(c.drain)
 		p.caveat = addSentence(p.caveat, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
 	if len(v.rejected) > 0 {
@@ -381,6 +368,14 @@ func (v *view) cellText(c Cell) string {
 	return text
 }
 
+// cellBrief is like cellText, but can't be mistaken for the state of the whole site.
+func (v *view) cellBrief(c Cell) string {
+	if c.drain != nil {
+		return v.cellText(c)
+	}
+	return "The endpoint at " + v.cellText(c)
+}
+
 // rescue returns an order that makes services reachable again, nil if there is none. The least change comes first: an
 // order that keeps healthy endpoints out of service, then another site of the metro, then another metro.
 func (v *view) rescue(down []Service) *policy.Order {
@@ -400,7 +395,7 @@ func (v *view) rescue(down []Service) *policy.Order {
 		if drained.drain != nil && all(func(s Service) bool {
 			return v.inMetro(s, func(c Cell) bool { return c.drain == drained.drain && c.healthy })
 		}) {
-			return &policy.Order{Kind: policy.KindDrain, Key: drained.drain.Key, Clear: true}
+			return undrain(drained.drain)
 		}
 	}
 	for _, up := range first.Cells {
@@ -456,69 +451,6 @@ func (v *view) metros() []policy.MetroID {
 	return list
 }
 
-// repairedMetro returns the metro with healthy production sites for services that are in another metro without production sites,
-// mostly after a disaster. It is "" if there is none, or a service would have no redundancy there.
-func (v *view) repairedMetro(services []Service) policy.MetroID {
-	production := func(s Service, metro policy.MetroID) (healthy, all int) {
-		for _, c := range s.Cells {
-			if site := v.site(c.Site); site.Metro == metro && site.Role == policy.Production {
-				all++
-				if c.State == Up && v.siteState(*site) != Unreachable {
-					healthy++
-				}
-			}
-		}
-		return healthy, all
-	}
-	for _, metro := range v.metros() {
-		if !slices.ContainsFunc(services, func(s Service) bool {
-			_, here := production(s, s.Metro)
-			healthy, _ := production(s, metro)
-			return here > 0 || healthy < 2 || !v.decides()
-		}) {
-			return metro
-		}
-	}
-	return ""
-}
-
-func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure) []Problem {
-	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning, Provisional: true}
-	var affected []Service
-	for _, s := range v.services {
-		if !s.bare || v.explained(s, failed) {
-			continue
-		}
-		item := Item{Cause: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
-		for _, c := range s.Cells {
-			if c.State != Up && v.site(c.Site).Metro == s.Metro {
-				item.Since, p.lacks = latest(item.Since, c.Since), append(p.lacks, c.Site)
-			}
-			if v.siteState(*v.site(c.Site)) == SiteDrained && !slices.Contains(p.sites, c.Site) {
-				p.sites = append(p.sites, c.Site)
-			}
-		}
-		if item.Text == "" {
-			item.Text, item.Since = fmt.Sprintf("metro %s has no second endpoint", s.Metro), s.failedOver
-		}
-		affected = append(affected, s)
-		p.Items, p.Since = append(p.Items, item), latest(p.Since, item.Since)
-	}
-	if len(p.Items) == 0 {
-		return nil
-	}
-	p.Title = fmt.Sprintf("%d services have no redundancy", len(p.Items))
-	if len(p.Items) == 1 {
-		p.Title = p.Items[0].Name + " has no redundancy"
-	}
-	p.Command = explain(affected)
-	if metro := v.repairedMetro(affected); metro != "" {
-		p.Advice = fmt.Sprintf("The production sites in %s work again. Fail back once their data is up to date.", metro)
-		p.next = v.failover(affected, metro)
-	}
-	return []Problem{p}
-}
-
 // standbyProblem reports endpoints in other metros that are down: an operator could not fail over to them.
 func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	p := Problem{Code: policy.AlarmStandbyDown, Cause: "standby", Severity: policy.Warning, Provisional: true}
@@ -530,7 +462,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 				continue
 			}
 			affected, site = append(affected, s), c.Site
-			p.Items = append(p.Items, Item{Cause: fmt.Sprintf("standby/%s/%s", s.Service, c.Site), Name: string(s.Service), Text: v.cellText(c), Since: c.Since})
+			p.Items = append(p.Items, Item{Cause: fmt.Sprintf("standby/%s/%s", s.Service, c.Site), Name: string(s.Service), Text: v.cellText(c), brief: v.cellBrief(c), Since: c.Since})
 			p.Since = latest(p.Since, c.Since)
 		}
 	}
@@ -564,7 +496,7 @@ func (v *view) manualReturns() []Problem {
 		}
 		p := Problem{
 			Code: policy.AlarmReturnWaiting, Cause: "return/" + string(site.Site), Severity: policy.Warning,
-			Title:  fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
+			Fault:  policy.Fault{Title: fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site)},
 			Advice: "The endpoints are up again. They get no traffic until you return them.",
 			next:   &policy.Order{Kind: policy.KindReturn, Key: policy.AllServices, ReturnTo: site.Site},
 		}

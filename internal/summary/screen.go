@@ -30,19 +30,18 @@ type Card struct {
 const (
 	maxCardLines = 5
 	cardColumns  = 96
+	maxTitle     = 80 // with a mark and a duration, it fits into 100 columns
 )
 
 // screen turns the problems into cards.
 type screen struct {
 	*view
-	downtime
 	Problems []Problem
-	shown    map[string]bool // causes that a card has, or stands for
 }
 
 // cards returns the first screen: the active runs, the verdict, and the other causes.
 func (v *view) cards(sum Summary) (list []Card) {
-	s := &screen{view: v, downtime: v.findDowntime(), Problems: sum.Problems, shown: map[string]bool{}}
+	s := &screen{view: v, Problems: sum.Problems}
 	list = words.Each(v.runs, s.runCard)
 	blocked := sum.Verdict.Level == policy.Critical && slices.ContainsFunc(list, func(c Card) bool { return c.Level == policy.Critical })
 	if sum.Verdict.Cause == "" && !blocked {
@@ -50,44 +49,28 @@ func (v *view) cards(sum Summary) (list []Card) {
 		c.Lines = fit(c, sentence{sum.Verdict.Text, true})
 		list = append(list, c)
 	}
-	// A cause must come before its consequences.
-	cards := map[string]Card{}
-	for _, p := range slices.SortedStableFunc(slices.Values(s.Problems), func(a, b Problem) int { return cmp.Compare(depth(a), depth(b)) }) {
-		if !s.shown[p.Cause] {
-			s.shown[p.Cause] = true
-			cards[p.Cause] = s.card(p)
-		}
-	}
 	var warnings []Card
 	for _, p := range s.Problems {
-		if c, has := cards[p.Cause]; has && (c.Level == policy.Critical || rank(p) == 0) {
+		if p.Follows != "" {
+			continue
+		}
+		if c := s.card(p); c.Level == policy.Critical || rank(p) == 0 {
 			list = append(list, c)
-		} else if has {
+		} else {
 			warnings = append(warnings, c)
 		}
 	}
 	return append(list, warnings...)
 }
 
-// depth is lower for the problems that can explain others.
-func depth(p Problem) int {
-	order := []policy.AlarmCode{
-		policy.AlarmServiceDown, policy.AlarmQuorumLost, policy.AlarmSiteLost, policy.AlarmSiteDown, policy.AlarmSiteUnreachable,
-		policy.AlarmLinkDown, policy.AlarmNoRedundancy, policy.AlarmPrimaryDown, policy.AlarmRunsAlone,
-	}
-	if p.Ending {
-		return len(order) + 1
-	}
-	return slices.Index(append(order, p.Code), p.Code)
-}
-
-// cover makes a card stand for the problems that match, unless another card has them.
-func (s *screen) cover(c *Card, matches func(Problem) bool) (covered []Problem) {
+// cover makes a card stand for the problems that follow from its cause, and returns them.
+func (s *screen) cover(c *Card) (covered []Problem) {
 	for _, p := range s.Problems {
-		if s.shown[p.Cause] || !matches(p) {
+		if p.Follows != c.Cause {
 			continue
 		}
-		if s.shown[p.Cause], covered = true, append(covered, p); p.Cause != c.Cause {
+		covered = append(covered, p)
+		if p.Cause != c.Cause { // the alarm of a run has the cause of its card
 			c.Covers = append(c.Covers, p.Cause)
 		}
 		if p.Severity.Above(c.Level) {
@@ -100,115 +83,47 @@ func (s *screen) cover(c *Card, matches func(Problem) bool) (covered []Problem) 
 	return covered
 }
 
-// find returns the first problem with a code, or nil.
-func (s *screen) find(code policy.AlarmCode) *Problem {
-	if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Code == code }); i >= 0 {
-		return &s.Problems[i]
-	}
-	return nil
-}
-
 // card returns the card of a problem, which also stands for its consequences.
 func (s *screen) card(p Problem) Card {
 	c := Card{Cause: p.Cause, Level: p.Severity, Title: p.Title, Since: p.Since, Command: p.CommandText(), Ack: p.Ack}
-	if p.Code == policy.AlarmServiceDown && len(s.down) > 0 { // the report of another node may have any code
-		return s.outageCard(c, p)
+	covered := s.cover(&c)
+	if s.isOutage(p) {
+		return s.outageCard(c, p, covered)
 	}
-	covered := s.cover(&c, func(o Problem) bool { return s.follows(o, p) })
-	var reason string
-	c.Title, reason = titleAndReason(p)
-	advice := cmp.Or(p.caveat, p.Advice)
-	switch drain := s.onlyDrain(p); {
+	reason := after("Reason: ", p.Reason, ".")
+	if title := words.Clauses(": ", p.Title, p.Reason); utf8.RuneCountInString(title) <= maxTitle {
+		c.Title, reason = title, ""
+	}
+	switch {
 	case p.Ending:
-		reason, advice = "", "That has ended. It is shown for a while, in case it returns."
-	case p.Code == policy.AlarmCopyFailing && advice == "":
-		advice = "Until that is repaired, new changes have no copy there."
-	case drain != nil:
-		reason, advice, c.Command = s.itemsText(p), "End the drain when that work is done.", Describe(policy.Order{Kind: policy.KindDrain, Key: drain.Key, Clear: true}).Command
+		c.Command, c.Lines = "", []string{"That has ended. It is shown for a while, in case it returns."}
+		return c
 	case len(p.sites) > 0 && p.Code != policy.AlarmNoRedundancy:
 		reason = addSentence(reason, s.siteEffect(p))
 	case len(p.Items) > 0:
-		reason = addSentence(reason, s.itemsText(p))
+		reason = addSentence(reason, itemsText(p.Items))
 	}
-	risk := cmp.Or(after("", p.risk, "."), s.dataAtRisk(p, covered))
-	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{risk, true}, sentence{advice, p.Site == ""})
+	effect, advice := cmp.Or(p.effectText(), s.dataAtRisk(p, covered)), cmp.Or(p.caveat, p.Advice)
+	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{effect, true}, sentence{advice, p.Site == ""})
 	return c
 }
 
-// titleAndReason returns the title of a problem and the one reason that decides. A short reason is a part of the title.
-func titleAndReason(p Problem) (title, reason string) {
-	if p.reason != "" {
-		return p.Title, "No automatic failover: " + p.reason + "."
+// effectText returns the effect of a problem as a sentence, or "".
+func (p Problem) effectText() string {
+	if p.Effect == "" {
+		return ""
 	}
-	reason = firstClause(p.Explanation)
-	if joined := policy.Headline(p.Title, p.Separator, strings.TrimSuffix(reason, ".")); utf8.RuneCountInString(joined) <= policy.MaxTitle {
-		return joined, ""
-	}
-	if continues := p.Separator == " " || p.Separator == ", "; continues && !strings.HasPrefix(reason, "…") {
-		reason = "… " + reason
-	}
-	return p.Title, reason
-}
-
-// onlyDrain returns the drain of a site if that alone costs services their redundancy, else nil.
-func (s *screen) onlyDrain(p Problem) *policy.DrainStatus {
-	if p.Code != policy.AlarmNoRedundancy || len(p.sites) != 1 || !slices.Equal(words.Unique(p.lacks), p.sites) {
-		return nil
-	}
-	if i := slices.IndexFunc(s.Drains, func(d policy.DrainStatus) bool { return d.Key == "site/"+string(p.sites[0]) }); i >= 0 {
-		return &s.Drains[i]
-	}
-	return nil
-}
-
-// follows reports whether a problem is a consequence of another.
-func (s *screen) follows(p, cause Problem) bool {
-	among := func(sites []policy.SiteID) bool {
-		return slices.ContainsFunc(sites, func(site policy.SiteID) bool { return slices.Contains(cause.sites, site) })
-	}
-	switch {
-	case p.Code == policy.AlarmPrimaryDown: // the nodes that could replace it are out of reach too
-		return cause.Code == policy.AlarmQuorumLost && s.primaryAmong(p.database, cause.sites)
-	case p.Severity == policy.Critical:
-		return false
-	case p.Ending: // it needs no operator
-		return true
-	case !p.Since.IsZero() && cause.Since.Sub(p.Since) > sameFailure && p.Code != policy.AlarmNoRedundancy: // it was there before
-		return false
-	case cause.Code == policy.AlarmNoRedundancy: // a drained site still works
-		return among(p.dependsOn) && (p.Code == policy.AlarmRunsAlone || p.Code == policy.AlarmFailoverImpossible)
-	case p.Code == policy.AlarmNoRedundancy:
-		return len(cause.sites) > 0 && p.next == nil && !slices.ContainsFunc(p.lacks, func(site policy.SiteID) bool { return !slices.Contains(cause.sites, site) })
-	case cause.Code == policy.AlarmRunsAlone, cause.Code == policy.AlarmPrimaryDown:
-		about := p.Code == policy.AlarmPlanWouldFail || p.isAbout(cause.database)
-		return about && (len(cause.dependsOn) == 0 || slices.Contains(p.dependsOn, cause.dependsOn[0]))
-	}
-	return among(p.dependsOn)
-}
-
-// isAbout reports whether a problem is a fault of a database, or of its backups.
-func (p Problem) isAbout(database string) bool {
-	return p.database == database || strings.HasPrefix(p.Cause, "database/"+database+"/")
-}
-
-func (s *screen) primaryAmong(database string, sites []policy.SiteID) bool {
-	return slices.ContainsFunc(s.databases, func(d policy.DatabaseStatus) bool {
-		return d.Database == database && slices.ContainsFunc(d.Writes.Sites, func(site policy.SiteID) bool { return slices.Contains(sites, site) })
-	})
+	return words.Sentence(p.Effect)
 }
 
 // itemsText names the objects of a problem, with the state of the first.
-func (s *screen) itemsText(p Problem) string {
-	names, text := words.Each(p.Items, func(i Item) string { return i.Name }), firstClause(p.Items[0].Text)
-	if slices.ContainsFunc(s.Sites, func(site policy.SiteStatus) bool {
-		return strings.HasPrefix(text, string(site.Site)+" is "+string(Down))
-	}) {
-		text = "The endpoint at " + text // not the site
-	}
+func itemsText(items []Item) string {
+	names := words.Each(items, func(i Item) string { return i.Name })
+	text := strings.TrimSuffix(cmp.Or(items[0].brief, items[0].Text), ".") + "."
 	switch {
 	case len(names) == 1:
 		return text
-	case !slices.ContainsFunc(p.Items, func(i Item) bool { return i.Text != p.Items[0].Text }):
+	case !slices.ContainsFunc(items, func(i Item) bool { return i.Text != items[0].Text }):
 		return shorten(names) + ": " + text
 	}
 	return fmt.Sprintf("%s. For %s: %s", shorten(names), names[0], text)
@@ -251,15 +166,29 @@ func (s *screen) dataAtRisk(p Problem, covered []Problem) string {
 	}
 	text := after("", shorten(kept), " failed over without a loss"+policy.UnlessCrashed(crashUnsafe)+".")
 	text = addSentence(text, after("New commits of ", shorten(alone), " have no synchronous copy."))
-	for _, d := range s.datasets {
-		for _, site := range p.sites {
-			if since, awaited := d.Awaited[site]; awaited {
-				return addSentence(text, fmt.Sprintf("%s lacks %s.", d.Dataset, policy.FilesAfter(site, since, clockTime)))
-			}
-		}
+	if missing := s.missingFiles(p.sites); missing != "" {
+		return addSentence(text, missing)
 	}
 	if behind && len(alone) == 0 {
 		return addSentence(text, fmt.Sprintf("Copies to or from %s may fall behind.", words.And(p.sites)))
+	}
+	return text
+}
+
+// missingFiles names the datasets that lack files of failed sites, with the earliest time; "" if there are none.
+func (s *screen) missingFiles(sites []policy.SiteID) (text string) {
+	for _, site := range sites {
+		var names []string
+		var times []time.Time
+		for _, d := range s.datasets {
+			if since, awaited := d.Awaited[site]; awaited {
+				names, times = append(names, d.Dataset), append(times, since)
+			}
+		}
+		if len(names) > 0 {
+			files := policy.FilesAfter(site, slices.MinFunc(times, time.Time.Compare), s.clock)
+			text = addSentence(text, fmt.Sprintf("%s %s %s.", shorten(names), words.Plural(len(names), "lacks", "lack"), files))
+		}
 	}
 	return text
 }
@@ -283,12 +212,4 @@ func fit(c Card, all ...sentence) []string {
 		}
 	}
 	return slices.DeleteFunc(words.Each(all, func(s sentence) string { return s.text }), func(text string) bool { return text == "" })
-}
-
-// clockTime returns a time of day with seconds, or "" for the zero time.
-func clockTime(t time.Time) string {
-	if t.IsZero() {
-		return ""
-	}
-	return t.UTC().Format("15:04:05 UTC")
 }

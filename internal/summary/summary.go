@@ -38,38 +38,39 @@ type Verdict struct {
 	Level policy.Severity `json:"level"`
 	Title string          `json:"title"`
 	Up    bool            `json:"up"` // the title says that all services are up
-	// Explanation and Error are those of the problem.
+	// Explanation has the texts of the problem except its raw error, which is Error.
 	Explanation string    `json:"explanation,omitempty"`
 	Error       string    `json:"error,omitempty"`
 	Text        string    `json:"text,omitempty"`
 	Check       string    `json:"check,omitempty"`   // to find out before the command is run
 	Command     string    `json:"command,omitempty"` // next step; "" if there is none that is safe
 	Since       time.Time `json:"since,omitzero"`
+
+	next *policy.Order
 }
+
+// Next returns Command as an order. It is nil if there is none, or if the verdict repeats a problem.
+func (v Verdict) Next() *policy.Order { return v.next }
 
 // Problem is an alarm as operators see it: one cause, with all services that it affects. Its fields
 // are those of policy.AlarmStatus.
 type Problem struct {
-	Code      policy.AlarmCode `json:"code"`
-	Severity  policy.Severity  `json:"severity"`
-	Cause     string           `json:"cause"` // the key of the alarm: the same on every node, as long as it lasts
-	Title     string           `json:"title"` // at most policy.MaxTitle characters
-	Detail    string           `json:"detail,omitempty"`
-	Separator string           `json:"separator,omitempty"` // see policy.Headline
-	// Explanation and Error are the parts of Detail that pages show: Pharos's own words below the title,
-	// and the raw errors of drivers, stores and programs, folded or last.
-	Explanation string `json:"explanation,omitempty"`
-	Error       string `json:"error,omitempty"`
-	Advice      string `json:"advice,omitempty"` // consequences and next steps, in full sentences
-	Command     string `json:"command,omitempty"`
+	Code     policy.AlarmCode `json:"code"`
+	Severity policy.Severity  `json:"severity"`
+	Cause    string           `json:"cause"` // the key of the alarm: the same on every node, as long as it lasts
+	policy.Fault
+	Advice  string `json:"advice,omitempty"` // consequences and next steps, in full sentences
+	Command string `json:"command,omitempty"`
 	// Node is the node on which Command must be run; "" for any.
 	Node  policy.NodeID `json:"node,omitempty"`
 	Since time.Time     `json:"since,omitzero"` // zero if unknown
 	Items []Item        `json:"items,omitempty"`
 	// Effects are the consequences of a failed site. They have no notifications of their own.
 	Effects []Effect `json:"effects,omitempty"`
-	Ack     *Ack     `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
-	Stage   int      `json:"-"`             // higher once the same problem has got worse
+	// Follows is the cause of the problem or run whose card stands for it; "" if it has a card of its own.
+	Follows string `json:"follows,omitempty"`
+	Ack     *Ack   `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
+	Stage   int    `json:"-"`             // higher once the same problem has got worse
 
 	Site     policy.SiteID `json:"-"` // that has failed as a whole; "" for other problems
 	Reporter policy.NodeID `json:"-"` // the only node that can report the problem; "" if there is none
@@ -82,26 +83,12 @@ type Problem struct {
 	database  string          // see policy.AlarmStatus
 
 	// These are for its card.
-	reason, risk string          // see policy.AlarmStatus
-	caveat       string          // the part of Advice that matters for the next step, if that is not all of it
-	sites        []policy.SiteID // that are down, unreachable or drained, and so explain other problems
-	lacks        []policy.SiteID // whose endpoints would give the redundancy
+	caveat string          // the part of Advice that matters for the next step, if that is not all of it
+	sites  []policy.SiteID // that are down, unreachable or drained, and so explain other problems
+	lacks  []policy.SiteID // whose endpoints would give the redundancy
 
 	next *policy.Order // Command in other words; nil if there is none or it is no order
 	run  *Run          // that Command starts instead of next; nil if there is no plan for it
-}
-
-// Headline returns the title and the detail as one line.
-func (p Problem) Headline() string { return policy.Headline(p.Title, p.Separator, p.Detail) }
-
-// Brief returns the title and the explanation as one line: Headline without raw errors.
-func (p Problem) Brief() string { return policy.Headline(p.Title, p.Separator, p.Explanation) }
-
-// split shortens the title, and divides the detail. Every problem passes through it.
-func (p *Problem) split() {
-	f := policy.Fault{Title: p.Title, Separator: p.Separator, Detail: p.Detail}.Short()
-	p.Title, p.Separator, p.Detail = f.Title, f.Separator, f.Detail
-	p.Explanation, p.Error = policy.CutError(p.Detail, p.Error)
 }
 
 // CommandText returns Command for readers: "on edge-b: pharos status" if it must be run on a certain node.
@@ -130,6 +117,8 @@ type Item struct {
 	Text  string    `json:"text"`
 	Since time.Time `json:"since,omitzero"`
 	Ack   *Ack      `json:"ack,omitempty"`
+
+	brief string // replaces Text on a card; "" if that is short
 }
 
 // Ack is the acknowledgment of a problem by an operator.
@@ -206,21 +195,25 @@ type Node struct {
 
 // Service is a service with its endpoints by site.
 type Service struct {
-	Service    policy.ServiceID `json:"service"`
-	Names      []string         `json:"names"`
-	Metro      policy.MetroID   `json:"metro"`
-	Level      policy.Severity  `json:"level"`
-	Note       string           `json:"note,omitempty"`
-	Answered   []policy.SiteID  `json:"answered"`
-	TTL        uint32           `json:"ttl_seconds"`
-	Cells      []Cell           `json:"cells"`
-	BlockedBy  string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes
-	Unmeasured []string         `json:"unmeasured,omitempty"` // needed databases whose state is unknown
+	Service  policy.ServiceID `json:"service"`
+	Names    []string         `json:"names"`
+	Metro    policy.MetroID   `json:"metro"`
+	Level    policy.Severity  `json:"level"`
+	Note     string           `json:"note,omitempty"`
+	Answered []policy.SiteID  `json:"answered"`
+	TTL      uint32           `json:"ttl_seconds"`
+	Cells    []Cell           `json:"cells"`
+	// Unchecked is the key of an override for which no health check tells whether customers are served, or "".
+	Unchecked  string   `json:"unchecked,omitempty"`
+	Unlisted   []string `json:"unlisted,omitempty"`   // addresses in the answers that belong to no endpoint
+	BlockedBy  string   `json:"blocked_by,omitempty"` // the planned run that blocks its writes
+	Unmeasured []string `json:"unmeasured,omitempty"` // needed databases whose state is unknown
 
 	status     *policy.ServiceStatus
 	bare       bool                     // it has lost its redundancy
 	redundant  bool                     // it can fail over automatically
 	unanswered bool                     // it is answered only with endpoints that are down, or with SERVFAIL
+	cutOff     []policy.SiteID          // see view.cutOff
 	unwritable []*policy.DatabaseStatus // its databases that accept no writes outside a planned run
 	override   string                   // key of the override in force
 	follows    *policy.FollowStatus     // nil if it follows no database
@@ -238,10 +231,13 @@ func (s Service) hasRole(site policy.SiteID) bool {
 // down reports whether the service fails for another reason than a planned run.
 func (s Service) down() bool { return s.unanswered || len(s.unwritable) > 0 }
 
-// Unknown reports whether the state of a needed database is unknown, or the service is answered with
-// endpoints of unknown health, and with none that is up.
+// Unreachable reports whether the service fails for this node, but may still serve at a site without contact.
+func (s Service) Unreachable() bool { return len(s.cutOff) > 0 }
+
+// Unknown reports whether the state of a needed database is unknown, or an override is not checked, or the
+// service is answered with endpoints of unknown health, and with none that is up.
 func (s Service) Unknown() (unknown bool) {
-	if len(s.Unmeasured) > 0 {
+	if len(s.Unmeasured) > 0 || s.Unchecked != "" {
 		return true
 	}
 	for _, c := range s.Cells {
@@ -348,14 +344,6 @@ func New(st policy.Status, reports []NodeReport) Summary {
 		Services: v.services, Sites: v.sites, Nodes: v.nodeList(reports), Problems: []Problem{}, Databases: v.databases,
 	}
 	s.Problems = append(s.Problems, v.problems(reports)...)
-	for i, p := range s.Problems {
-		if p.next != nil {
-			s.Problems[i].Command = Describe(*p.next).Command
-			if run := Planned(st.Services, p.next.Key, p.next.Metro); run != nil {
-				s.Problems[i].Command, s.Problems[i].run = run.Command(), run
-			}
-		}
-	}
 	s.acknowledge(st)
 	s.Verdict = v.verdict(s)
 	s.Cards = v.cards(s)

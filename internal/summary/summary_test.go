@@ -143,7 +143,7 @@ func TestBothSitesLost(t *testing.T) {
 		cutOff(&st, site)
 	}
 	s := New(st, nil)
-	if s.Verdict.Title != "All 18 services are unreachable" || s.Verdict.Command != `pharos redirect --all --to far --reason "…"` || s.Verdict.Check == "" {
+	if s.Verdict.Title != "All 18 services are unreachable from here" || s.Verdict.Command != `pharos redirect --all --to far --reason "…"` || s.Verdict.Check == "" {
 		t.Errorf("verdict %+v", s.Verdict)
 	}
 	if text := s.Problems[0].Items[0].Text; text != "city-a is down: no answer (seen from remote); city-b is down: no answer (seen from remote)" {
@@ -203,7 +203,7 @@ func TestNewKeyComesFirst(t *testing.T) {
 	st.Services[0].Names[0] = policy.NameStatus{Name: "s000.example.", Fail: true}
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
-	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity", Title: "the other nodes reject its messages"}}}})
+	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity", Fault: policy.Fault{Title: "the other nodes reject its messages"}}}}})
 	if s.Verdict.Cause != "edge-r/identity" || s.Problems[0].Cause != "edge-r/identity" {
 		t.Errorf("verdict %+v, problems %+v", s.Verdict, s.Problems)
 	}
@@ -368,7 +368,14 @@ func TestUnreachableBehindLink(t *testing.T) {
 	st := threeSites(1)
 	answerWith(&st, 1)
 	cutOff(&st, "city-a")
-	link := policy.AlarmStatus{Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2, Title: "link dwdm down", Separator: "; ", Detail: "city-a is up, reachable from remote", Command: "pharos links dwdm"}
+	link := policy.AlarmStatus{
+		Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2,
+		Fault: policy.Fault{
+			Title:  "link dwdm down",
+			Detail: "city-a is up, reachable from remote",
+		},
+		Command: "pharos links dwdm",
+	}
 	p := New(st, []NodeReport{{Node: "edge-b", Faults: []policy.AlarmStatus{link}}}).Problems
 	if len(p) != 1 || p[0].Cause != link.Cause || p[0].Stage != link.Stage || p[0].Headline() != words.Capital(link.Headline()) || !strings.Contains(p[0].Advice, "Quorum at risk") {
 		t.Errorf("problems %+v", p)
@@ -413,7 +420,7 @@ func TestRejectedNodeIsNotLost(t *testing.T) {
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
 	st.HasQuorum = false
-	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected, Title: "wrong key"}}}
+	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected, Fault: policy.Fault{Title: "wrong key"}}}}
 	if s := New(st, []NodeReport{report}); strings.Contains(commands(s), "site lost") || strings.Contains(commands(s), "failover") {
 		t.Errorf("commands:\n%s", commands(s))
 	}
@@ -510,7 +517,7 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 
 // The next step against a fault of another node is run there.
 func TestFaultOfAnotherNode(t *testing.T) {
-	fault := []policy.AlarmStatus{{Cause: "reload", Title: "the configuration was rejected", Advice: "correct it", Command: "pharos check"}}
+	fault := []policy.AlarmStatus{{Cause: "reload", Fault: policy.Fault{Title: "the configuration was rejected"}, Remedy: "correct it", Command: "pharos check"}}
 	for _, p := range New(threeSites(1), []NodeReport{{Node: "edge-b", Faults: fault}, {Node: "edge-r", Faults: fault}}).Problems {
 		want := map[string]string{"edge-b/reload": "on edge-b: pharos check", "edge-r/reload": "pharos check"}[p.Cause]
 		if got := p.CommandText(); got != want || p.Advice != "Correct it." {

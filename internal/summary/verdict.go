@@ -13,7 +13,7 @@ func (v *view) verdict(s Summary) Verdict {
 	if i := slices.IndexFunc(s.Problems, func(p Problem) bool { return p.Severity == policy.Critical }); i >= 0 {
 		p := s.Problems[i]
 		return Verdict{
-			Cause: p.Cause, Level: policy.Critical, Title: p.Title, Explanation: p.Explanation, Error: p.Error,
+			Cause: p.Cause, Level: policy.Critical, Title: p.Title, Explanation: p.WithoutError().Explanation(), Error: p.Error,
 			Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since,
 		}
 	}
@@ -25,15 +25,20 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Text = addSentence(out.Text, fmt.Sprintf("Quorum: %d of %d sites; %d more can fail.", v.quorum.Have, v.quorum.Of, v.quorum.Margin))
 	}
 	bare, unknown := 0, []string{}
+	var unchecked []Service
 	for _, svc := range v.services {
 		if svc.bare {
 			bare++
 		}
-		if svc.Unknown() {
+		if svc.Unchecked != "" {
+			unchecked = append(unchecked, svc)
+		} else if svc.Unknown() {
 			unknown = append(unknown, string(svc.Service))
 		}
 	}
 	switch {
+	case len(unchecked) > 0:
+		out = uncheckedOverride(unchecked, unknown)
 	case len(unknown) > 0:
 		out.Level, out.Up, out.Title = policy.Warning, false, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
 		if i := slices.IndexFunc(v.services, func(s Service) bool { return len(s.Unmeasured) > 0 }); i >= 0 {
@@ -55,6 +60,25 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Level = policy.Warning
 	}
 	return out
+}
+
+// uncheckedOverride returns the verdict while no health check tells whether overrides work. That is no
+// problem, so nobody is notified: an operator has given the order. unknown are the other services of unknown health.
+func uncheckedOverride(list []Service, unknown []string) Verdict {
+	names, first := words.Each(list, func(s Service) string { return string(s.Service) }), list[0]
+	text := fmt.Sprintf("No health check covers %s.", shorten(first.Unlisted))
+	if len(first.Unlisted) == 0 {
+		text = fmt.Sprintf("%s is answered from another metro than its database, and no check covers its writes there.", first.Service)
+	}
+	text += " Test it yourself, and end the override when it is no longer needed."
+	end := policy.Order{Kind: policy.KindOverride, Key: first.Unchecked, Clear: true}
+	return Verdict{
+		Level:   policy.Warning,
+		Title:   fmt.Sprintf("%s %s overridden, not checked", shorten(names), words.Plural(len(names), "is", "are")),
+		Text:    addSentence(text, after("The health of ", shorten(unknown), " is unknown.")),
+		Command: Describe(end).Command,
+		next:    &end,
+	}
 }
 
 // blockedWrites returns the verdict while a planned run blocks the writes of services. That is no
@@ -110,11 +134,14 @@ func (p Problem) movesTraffic() bool {
 	return p.next != nil && !p.next.Clear && (p.next.Kind == policy.KindActiveMetro || p.next.Kind == policy.KindOverride)
 }
 
-// check returns the question to settle before traffic is moved away from sites that this node can't reach.
+// check returns the question to settle first about sites that this node can't reach, or "".
 func (v *view) check(p Problem) string {
-	gone, _ := v.unreachableSites()
-	if v.decides() || len(gone) == 0 || !p.movesTraffic() {
+	sites := v.cutOffSites()
+	if len(sites) == 0 && !v.decides() && p.movesTraffic() {
+		sites, _ = v.unreachableSites()
+	}
+	if len(sites) == 0 || !v.isOutage(p) {
 		return ""
 	}
-	return fmt.Sprintf("Call someone there before you fail over: if only the links failed, %s users.", words.Plural(len(gone), "it still serves", "they still serve"))
+	return fmt.Sprintf("Look at %s first: if only the links failed, %s users.", words.And(sites), words.Plural(len(sites), "it still serves", "they still serve"))
 }

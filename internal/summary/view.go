@@ -13,6 +13,7 @@ import (
 // view is a status with the state of each service and site that follows from it.
 type view struct {
 	policy.Status
+	downtime
 	ownSite     policy.SiteID
 	quorum      Quorum
 	services    []Service
@@ -25,6 +26,7 @@ type view struct {
 	datasets    []policy.DatasetStatus
 	copies      []Copy
 	runs        []ActiveRun
+	stopped     []string // causes of the runs that no node continues
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
@@ -33,6 +35,8 @@ func newView(st policy.Status, reports []NodeReport) *view {
 		v.failingOver = append(v.failingOver, r.FailingOver...)
 		for _, f := range r.Faults {
 			switch {
+			case f.Code == policy.AlarmRunAbandoned:
+				v.stopped = append(v.stopped, f.Cause)
 			case r.Node != st.Node:
 			case f.Code == policy.AlarmMessagesRejected:
 				v.rejected = append(v.rejected, f.Peer)
@@ -56,7 +60,7 @@ func newView(st policy.Status, reports []NodeReport) *view {
 	for i := range st.Services {
 		v.services = append(v.services, v.service(&st.Services[i]))
 	}
-	v.sites = v.siteList()
+	v.sites, v.downtime = v.siteList(), v.findDowntime()
 	return v
 }
 
@@ -154,6 +158,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		failed = failed || n.Fail
 		unhealthy = v.markAnswered(&out, s, n) || unhealthy
 		out.override = cmp.Or(n.Override, out.override)
+		v.addUnchecked(&out, n)
 	}
 	redundant, designed := v.redundancy(out)
 	switch {
@@ -161,6 +166,8 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Critical, "SERVFAIL"
 	case unhealthy:
 		out.Level, out.Note = policy.Critical, "down"+either(out.worksOverIPv6(), " over IPv4", "")
+	case out.Unchecked != "":
+		out.Level, out.Note = policy.Warning, "overridden, not checked"
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
 	case s.Follows != nil: // the alarms of the database report its redundancy
@@ -168,7 +175,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case designed && !redundant:
 		out.Level, out.Note, out.bare = policy.Warning, "no redundancy", true
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
-		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + s.Waiting[0].Until.UTC().Format(clockFormat)
+		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + v.minute(s.Waiting[0].Until)
 	case len(s.Waiting) > 0 && len(s.Waiting[0].Datasets) > 0:
 		out.Note = string(s.Waiting[0].Site) + " waits for a copy of " + words.And(s.Waiting[0].Datasets)
 	case len(s.Waiting) > 0:
@@ -179,8 +186,51 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Warning, "IPv6 is down"+words.Prefix("; ", out.Note)
 	}
 	v.addWrites(&out, s)
+	if out.cutOff = v.cutOff(out); out.Unreachable() {
+		out.Note = "unreachable from here"
+	}
 	return out
 }
+
+// cutOff returns the sites without contact at which a service that fails for this node may still work.
+// It is nil if this node has evidence of the failure from a site that it reaches.
+func (v *view) cutOff(s Service) (sites []policy.SiteID) {
+	inContact := func(site policy.SiteID) bool { return v.siteState(*v.site(site)) != Unreachable }
+	measured := func(d *policy.DatabaseStatus) bool {
+		return len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, inContact)
+	}
+	if !s.down() || len(s.Answered) == 0 || slices.ContainsFunc(s.Answered, inContact) || slices.ContainsFunc(s.unwritable, measured) {
+		return nil
+	}
+	for _, c := range s.Cells {
+		mayServe := c.Answered || v.site(c.Site).Metro == s.Metro // after a failover that this node has missed
+		if mayServe && !inContact(c.Site) {
+			sites = append(sites, c.Site)
+		}
+	}
+	return words.Unique(sites)
+}
+
+// addUnchecked notes the override of a name if no health check tells whether its addresses serve customers.
+func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
+	if n.Override == "" {
+		return
+	}
+	needsDatabase := slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool { return slices.Contains(d.NeededBy, s.Service) })
+	inMetro := func(site policy.SiteID) bool { return v.site(site).Metro == s.Metro }
+	endpoints := s.status.Endpoints
+	for _, address := range slices.Concat(n.A, n.AAAA) {
+		switch i := slices.IndexFunc(endpoints, func(ep policy.EndpointStatus) bool { return slices.Contains(ep.Addresses, address) }); {
+		case i < 0:
+			s.Unchecked, s.Unlisted = n.Override, words.Unique(append(s.Unlisted, address))
+		case needsDatabase && !slices.ContainsFunc(endpoints[i].Sites, inMetro): // it may not reach the primary from there
+			s.Unchecked = n.Override
+		}
+	}
+}
+
+func (v *view) clock(t time.Time) string  { return words.Clock(t, v.Now) }
+func (v *view) minute(t time.Time) string { return words.Minute(t, v.Now) }
 
 // markAnswered marks the endpoints that a name is answered with, and reports whether all of them are down.
 func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.NameStatus) bool {
@@ -241,6 +291,7 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 	switch {
 	case v.site(site).Lost:
 		c.State, c.Since = Lost, v.site(site).LostBy.Given
+		c.healthy = c.healthy && (v.anyReachable(site) || localHealth(decisiveTarget(at)) == policy.Up) // the last votes can be old
 		if t := decisiveTarget(at); t.Own == policy.Down && !t.OwnSince.IsZero() && t.OwnSince.Before(c.Since) {
 			c.Since = t.OwnSince // the outage began before the order
 		}
@@ -336,7 +387,7 @@ func (v *view) overrideNote(key string) string {
 		}
 		note := "override by " + o.Author
 		if !o.Expires.IsZero() {
-			note += " until " + o.Expires.UTC().Format(clockFormat)
+			note += " until " + v.minute(o.Expires)
 		}
 		return note
 	}

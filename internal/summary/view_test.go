@@ -34,7 +34,7 @@ func TestSharedAddressAtFailedSite(t *testing.T) {
 
 // Both city sites are lost. The verdict of remote depends on the check results that it has.
 func TestVerdictWithoutQuorum(t *testing.T) {
-	const outage, unknown = "s000 is unreachable", "The health of s000 is unknown"
+	const outage, unknown = "s000 is unreachable from here", "The health of s000 is unknown"
 	up, down := policy.TargetStatus{Own: policy.Up}, policy.TargetStatus{Own: policy.Down}
 	for name, tc := range map[string]struct {
 		targets []policy.TargetStatus

@@ -7,9 +7,6 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// clockFormat is that of a time of day.
-const clockFormat = "15:04 UTC"
-
 // shorten returns the first names and the number of the others.
 func shorten(names []string) string {
 	const most = 3

@@ -62,29 +62,30 @@ func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 }
 
 // writesText returns the reason why a database accepts no writes.
-func writesText(d *policy.DatabaseStatus) string {
-	primary := "the primary at " + words.Or(d.Writes.Sites)
-	text := d.Database + " accepts no writes: "
+func writesText(d *policy.DatabaseStatus) words.Message {
+	primary := "the primary" + words.Prefix(" at ", words.Or(d.Writes.Sites))
+	m := words.Plain(d.Database + " accepts no writes: ")
 	switch d.Writes.State {
 	case policy.PrimarySilent:
-		text += primary + " does not respond"
+		m.Text += primary + " does not respond"
 	case policy.PrimaryReadOnly:
-		text += primary + " is read-only or fenced"
+		m.Text += primary + " is read-only or fenced"
 	case policy.CommitsHang:
-		text += "commits hang on " + primary + "; check its disk, its locks and its synchronous replica"
+		m.Text += "commits hang on " + primary
+		m.Remedy = "check its disk, its locks and its synchronous replica"
 	case policy.DiskFull:
-		text = fmt.Sprintf("%s can't store more data: the disk of %s is full", d.Database, primary)
+		m.Text = fmt.Sprintf("%s can't store more data: the disk of %s is full", d.Database, primary)
 	case policy.CommitsWait:
-		text += primary + " waits for a synchronous replica"
+		m.Text += primary + " waits for a synchronous replica"
 	case policy.CompetingPrimaries:
-		text = fmt.Sprintf("%s has primaries at %s, so writes are not safe", d.Database, words.And(d.Writes.Sites))
+		m.Text = fmt.Sprintf("%s has primaries at %s, so writes are not safe", d.Database, words.And(d.Writes.Sites))
 	default:
-		text += "no member is a primary"
+		m.Text += "no member is a primary"
 	}
 	if d.Run != "" {
-		text += fmt.Sprintf("; writes are blocked until run %s has promoted a member", d.Run)
+		m.Remedy = fmt.Sprintf("writes are blocked until run %s has promoted a member", d.Run)
 	}
-	return text
+	return m
 }
 
 // downItem returns the reasons why a service is down.
@@ -99,10 +100,16 @@ func (v *view) downItem(s Service) Item {
 				item.Since = latest(item.Since, c.Since)
 			}
 		}
+		// An order can send customers to an endpoint that has failed long before.
+		item.Since = latest(item.Since, s.failedOver)
+		for _, n := range s.status.Names {
+			item.Since = latest(item.Since, n.Changed)
+		}
 		return item
 	}
 	for _, d := range s.unwritable {
-		item.Text, item.Since = after("", item.Text, "; ")+writesText(d), latest(item.Since, d.Writes.Since)
+		reason := writesText(d)
+		item.Text, item.Since = words.Clauses("; ", item.Text, reason.Text, reason.Remedy), latest(item.Since, d.Writes.Since)
 	}
 	return item
 }

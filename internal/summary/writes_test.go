@@ -37,7 +37,7 @@ func TestServiceNeedsWrites(t *testing.T) {
 		"its site is down": {orders(policy.WritesUnknown), func(st *policy.Status) {
 			cutOff(st, "city-a")
 			st.Sites[0].Health = policy.Down
-		}, down, "pharos databases orders", "does not respond"},
+		}, "critical: s000 is unreachable from here", "pharos databases orders", "does not respond"},
 	} {
 		st := threeSites(2)
 		if tc.change != nil {

@@ -13,8 +13,6 @@ import (
 	"net/http"
 	"path"
 	"strings"
-
-	"github.com/scloudstack/pharos/policy"
 )
 
 //go:embed templates/*.html
@@ -23,16 +21,10 @@ var templateFiles embed.FS
 //go:embed assets
 var assetFiles embed.FS
 
-var templates = template.Must(template.New("").Funcs(template.FuncMap{"cutError": cutError, "some": some, "pages": func() []optionData { return pages }}).ParseFS(templateFiles, "templates/*.html"))
+var templates = template.Must(template.New("").Funcs(template.FuncMap{"some": some}).ParseFS(templateFiles, "templates/*.html"))
 
 // some returns the first five texts.
 func some(texts []string) []string { return texts[:min(len(texts), 5)] }
-
-// cutError separates the raw errors in a text, so that the page can fold them.
-func cutError(text string) (parts struct{ Text, Error string }) {
-	parts.Text, parts.Error = policy.CutError(text, "")
-	return parts
-}
 
 // assets are the compressed files by name. assetsVersion is part of their URLs, so that browsers can keep them for good.
 var assets, assetsVersion = loadAssets()

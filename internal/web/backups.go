@@ -36,10 +36,10 @@ func (b backup) text() string {
 func (b backup) filtered() string { return b.Dataset + " " + b.text() }
 
 // backups returns all backups, those with problems first.
-func (d *Dashboard) backups(s *state) (all []backup) {
+func backups(b BackupBackend, s *state) (all []backup) {
 	for _, status := range s.datasets {
 		if status.Keys != nil {
-			all = append(all, backup{status, d.backend.Dataset(status.Dataset)})
+			all = append(all, backup{status, b.Dataset(status.Dataset)})
 		}
 	}
 	return troubledFirst(all, func(b backup) bool { return s.latestBackup(b).Level != "" })
@@ -105,7 +105,7 @@ func (d *Dashboard) describeBackup(s *state, b backup, period time.Duration) bac
 // backupsPage returns the timelines of the backups on one page. Only their stores are read.
 func (d *Dashboard) backupsPage(_ *http.Request, s *state, p *partData) error {
 	p.template, p.Title = "backups", "Backups"
-	p.Data = words.Each(paginate(p, d.backups(s), backup.filtered), func(b backup) backupData { return d.describeBackup(s, b, 0) })
+	p.Data = words.Each(paginate(p, backups(d.backend, s), backup.filtered), func(b backup) backupData { return d.describeBackup(s, b, 0) })
 	return nil
 }
 
@@ -113,6 +113,7 @@ func (d *Dashboard) backupsPage(_ *http.Request, s *state, p *partData) error {
 type datasetData struct {
 	backupData
 	Dataset
+	At            string   // the time in the form: from a click on a timeline, or "latest"
 	Days          int      // of the timeline; 0 for all
 	Ranges        []string // the latest first
 	Points        tableData
@@ -133,6 +134,7 @@ func (d *Dashboard) datasetPage(r *http.Request, s *state, p *partData) error {
 	b := backup{s.datasets[i], d.backend.Dataset(name)}
 	days, _ := strconv.ParseUint(r.FormValue("days"), 10, 8) // 0 if it is invalid
 	v := datasetData{backupData: d.describeBackup(s, b, time.Duration(days)*24*time.Hour), Dataset: b.settings, Days: int(days), MayDrill: s.role >= api.Operate}
+	v.At = cmp.Or(r.FormValue(paramAt), "latest")
 	v.Ranges = words.Each(v.ranges, rangeText)
 	slices.Reverse(v.Ranges)
 	if len(v.Places) > 0 && s.role >= api.Approve {

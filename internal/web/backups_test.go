@@ -327,3 +327,37 @@ func TestHoursAreSavedEachHourAndAtTheEnd(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreAcceptsTheTimesOfTheCommandLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(noon))
+		for text, want := range map[string]time.Time{
+			"2 hours ago": hour(-2), "11:30": hour(-0.5), "14:00": hour(-22), "2026-12-17": hour(-12), "11:30:00 UTC": hour(-0.5), "12:30+01:00": hour(-0.5),
+		} {
+			if q, err := restoreRequest(url.Values{paramAt: {text}}, api.Caller{}); err != nil || !q.At.Equal(want) {
+				t.Errorf("%q: found %v (%v), expected %v", text, q.At, err, want)
+			}
+		}
+	})
+}
+
+func TestEmptyPagesHaveNoLink(t *testing.T) {
+	b := withBackups()
+	links := func(path string) string {
+		s, _ := readState(t.Context(), b, api.Read)
+		return words.Join(words.Each(pages(b, s, path), func(o optionData) string { return o.Text }), " ")
+	}
+	expect := func(path, want string) {
+		t.Helper()
+		if got := links(path); got != want {
+			t.Errorf("%s: found the links %q, expected %q", path, got, want)
+		}
+	}
+	expect("/", "Overview History")
+	expect("/machines", "Overview Machines History")
+	b.add("files", "vault", Dataset{})
+	expect("/", "Overview Backups History")
+	b.add("vms", "vault", Dataset{Machine: "web-1"})
+	b.status.Zones = []api.Zone{{Name: "shop.example."}}
+	expect("/", "Overview Backups Machines Zones History")
+}

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -72,39 +71,35 @@ func kindOptions(q plan.Request) []optionData {
 }
 
 func describeForecast(f plan.Forecast) dryRunData {
-	d := dryRunData{
-		Assets: assetsVersion, Title: "Dry run of " + f.Plan, Warn: slices.Clone(f.Obstacles),
-		Command: summary.Run{Plan: f.Plan, Kind: string(f.Kind)}.Command(),
-		Result:  fmt.Sprintf("A %s from %s to %s has no obstacles.", f.Kind, words.And(f.From), f.To),
+	d := dryRunData{Assets: assetsVersion, Title: "Dry run of " + f.Plan, Kinds: kindOptions(f.Request), Command: runOf(f.Request).Command()}
+	subject := fmt.Sprintf("A %s from %s to %s", f.Verb(), words.And(f.From), f.To)
+	if f.Dataset != "" {
+		d.Title, d.Kinds, d.Command, subject = "Dry run: restore "+f.Dataset, nil, "", "The restore"
 	}
+	d.Result = subject + " can start."
 	if n := len(f.Obstacles); n > 0 {
-		d.Result, d.Command = fmt.Sprintf("A %s to %s can't start: it has %s.", f.Kind, f.To, words.Count(n, "obstacle")), ""
-	} else if f.LastRun != "" {
-		d.Result += fmt.Sprintf(" The outage in %s was %s, plus the DNS TTL.", f.LastRun, words.Lag(f.Outage))
+		d.Result, d.Command = fmt.Sprintf("%s can't start: it has %s.", subject, words.Count(n, "obstacle")), ""
 	}
-	d.Kinds = kindOptions(f.Request)
+	d.Result = words.Clauses(" ", append([]string{d.Result}, f.Verdict()...)...) + " All times are UTC."
+	d.Warn = append(words.Each(f.Obstacles, words.Message.String), notes(f)...)
 	for _, s := range f.Steps {
-		step := forecastStepData{runStepData: runStepData{"ok", string(s.Step), "met", s.Text}}
+		step := forecastStepData{runStepData: runStepData{Mark: "ok", Step: string(s.Step), Result: "met", Text: s.Text}}
 		if len(s.Now.Obstacles) > 0 {
 			step.Mark, step.Result = "critical", "has obstacles"
 		} else if !s.Now.Met {
 			step.Mark, step.Result, step.Now = "idle", "not met yet", fmt.Sprintf("Now: %s. Action: %s.", s.Now.Text, cmp.Or(s.Now.Change, "wait"))
 		}
 		d.Steps = append(d.Steps, step)
-		var q plan.Question
-		if s.Now.Question != nil {
-			q = *s.Now.Question
-		}
-		q.Warnings = slices.Concat(s.Now.Warnings, q.Warnings)
-		for _, text := range q.Consequences() {
-			if !slices.Contains(d.Warn, text) {
-				d.Warn = append(d.Warn, text)
-			}
-		}
-	}
-	if f.Dataset != "" {
-		d.Title, d.Kinds, d.Command = "Dry run: restore "+f.Dataset, nil, ""
-		d.Result = map[bool]string{false: "The restore has no obstacles.", true: "The restore can't start."}[len(f.Obstacles) > 0] + " All times are UTC."
 	}
 	return d
+}
+
+// notes returns the facts, warnings and questions of a dry run, one in each line.
+func notes(f plan.Forecast) []string {
+	n := f.Notes()
+	lines := append(n.Facts, plan.Question{Warnings: n.Warnings}.Lines()...)
+	for _, q := range n.Questions {
+		lines = append(lines, q.Lines()...)
+	}
+	return words.Unique(lines)
 }

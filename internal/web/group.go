@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -40,10 +39,12 @@ func (s *state) groupRun(g plan.GroupRun) runData {
 	}
 	var blocked []string
 	for _, r := range g.Runs {
-		row := runStepData{Mark: "failover", Step: r.Plan, Result: string(r.State), Text: "step " + string(r.Step) + words.Prefix(": ", r.Problem)}
+		problem := words.Briefs(r.Messages())
+		row := runStepData{Mark: "failover", Step: r.Plan, Result: string(r.State), Text: "step " + string(r.Step) + words.Prefix(": ", problem)}
+		row.Error = words.Errors(r.Messages())
 		switch {
 		case r.State == plan.Done || r.Restored():
-			row.Mark, row.Text = "ok", "now at "+string(r.To)+words.Prefix("; ", r.Problem)
+			row.Mark, row.Text = "ok", "now at "+string(r.To)+words.Prefix("; ", problem)
 		case r.State.Final() || r.State == plan.Paused:
 			row.Mark = "warning"
 		case len(r.Awaits) > 0 || r.Question != nil:
@@ -58,7 +59,7 @@ func (s *state) groupRun(g plan.GroupRun) runData {
 		d.Writes = "Writes are blocked in " + plan.NamePlans(blocked) + "."
 	}
 	if asked, least := g.Questions(), g.LeastApproved(); len(asked) > 0 {
-		d.Mark, d.Questions = "warning", append(g.Consequences(), words.Each(asked.Statements(), plan.Statement.String)...)
+		d.Mark, d.Questions = "warning", plan.QuestionLines(g.Consequences(), asked.Statements())
 		if text := least.ApprovalText(); text != "" {
 			d.Questions = append(d.Questions, text+".")
 		}
@@ -97,15 +98,17 @@ func (d *Dashboard) isGroup(ctx context.Context, name string) bool {
 }
 
 func describeGroupForecast(g plan.GroupForecast) dryRunData {
-	d := dryRunData{Assets: assetsVersion, Title: "Dry run of group " + g.Plan, Group: true, Result: g.Verdict(), Warn: slices.Concat(g.Obstacles(), g.Consequences())}
+	d := dryRunData{Assets: assetsVersion, Title: "Dry run of group " + g.Plan, Group: true, Result: g.Verdict()}
+	d.Warn = append(g.Obstacles(), plan.QuestionLines(g.Consequences(), g.Questions().Statements())...)
 	if g.Starts() {
-		d.Command = summary.Run{Plan: g.Plan, Kind: string(g.Kind)}.Command()
+		d.Command = runOf(g.Request).Command()
 	}
 	d.Kinds = kindOptions(g.Request)
 	for _, f := range g.Plans {
-		row := runStepData{"ok", f.Plan, "ready", "moves to " + string(f.To) + words.Prefix(", after ", plan.NamePlans(f.After))}
+		row := runStepData{Mark: "ok", Step: f.Plan, Result: "ready", Text: "moves to " + string(f.To) + words.Prefix(", after ", plan.NamePlans(f.After))}
+		row.Text += words.Prefix(". ", f.Expectation())
 		if f.LeftOut != "" {
-			row = runStepData{"idle", f.Plan, "left out", f.LeftOut}
+			row.Mark, row.Result, row.Text = "idle", "left out", f.LeftOut
 		} else if len(f.Obstacles) > 0 {
 			row.Mark, row.Result, row.Text = "critical", "has obstacles", words.Count(len(f.Obstacles), "obstacle")
 		}
@@ -116,14 +119,14 @@ func describeGroupForecast(g plan.GroupForecast) dryRunData {
 
 // completeGroupForm adds the dry run of a group to the form that starts it.
 func (d *Dashboard) completeGroupForm(ctx context.Context, form formData, q plan.Request) formData {
-	remedy := summary.Run{Plan: q.Plan, Kind: string(q.Kind)}.DryRunCommand()
+	remedy := runOf(q).DryRunCommand()
 	f, err := d.backend.DryRunGroup(ctx, q)
 	if err != nil {
 		form.reject(err)
 		form.Remedy = cmp.Or(form.Remedy, remedy)
 		return form
 	}
-	if q.DataLoss = true; len(f.Obstacles()) > 0 && q.Kind == plan.Failover {
+	if q.DataLoss = true; len(f.Obstacles()) > 0 && !q.Planned() {
 		if without, err := d.backend.DryRunGroup(ctx, q); err == nil && len(without.Moving()) > len(f.Moving()) {
 			f, form.Confirm, form.Command = without, []string{ignoreDataLoss}, form.Command+" --break-glass data-loss"
 		}
@@ -169,7 +172,7 @@ func (d *Dashboard) groupForm(ctx context.Context, f url.Values) (formData, erro
 	questions, err := json.Marshal(asked)
 	form.Title, form.Command, form.Reason, form.Digest = "Confirm "+g.ID, "pharos plan resume "+g.ID, g.Reason, string(questions)
 	form.Effect, form.Warn = cmp.Or(least.ApprovalText(), "The runs wait for this confirmation")+".", g.Consequences()
-	form.Confirm = groupConfirmations(asked)
+	form.Intro, form.Confirm = intro(asked.Statements()), groupConfirmations(asked)
 	return form, err
 }
 

@@ -15,13 +15,31 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// pages are the links in the header.
-var pages = []optionData{{Value: "/", Text: "Overview"}, {Value: "/backups", Text: "Backups"}, {Value: "/machines", Text: "Machines"}, {Value: "/zones", Text: "Zones"}, {Value: "/history", Text: "History"}}
+// pages returns the links in the header: those of the pages that have something to show, and that of the current path.
+func pages(b BackupBackend, s *state, path string) (list []optionData) {
+	all := backups(b, s)
+	for _, page := range []struct {
+		path, title string
+		filled      bool
+	}{
+		{"/", "Overview", true},
+		{"/backups", "Backups", len(all) > 0},
+		{"/machines", "Machines", slices.ContainsFunc(all, func(b backup) bool { return b.settings.Machine != "" })},
+		{"/zones", "Zones", len(s.Zones) > 0},
+		{"/history", "History", len(s.Summary.Sites)+len(s.copies()) > 0},
+	} {
+		if page.filled || page.path == path {
+			list = append(list, optionData{Value: page.path, Text: page.title, Selected: page.path == path})
+		}
+	}
+	return list
+}
 
 // partData is a page beside the overview.
 type partData struct {
 	template, Assets, Path, Title, Cluster, Node, Now string
 
+	Nav         []optionData
 	Data        any
 	Filter      string
 	Page, Pages int        // Page begins with 1
@@ -46,6 +64,7 @@ func (d *Dashboard) showPart(build func(*http.Request, *state, *partData) error)
 			d.showError(w, r, err)
 			return
 		}
+		p.Nav = pages(d.backend, s, p.Path)
 		d.send(w, r, http.StatusOK, p.template, p)
 	})
 }
@@ -77,7 +96,7 @@ type tableCell struct {
 // machinesPage returns the virtual machines with their backups. It reads no store.
 func (d *Dashboard) machinesPage(_ *http.Request, s *state, p *partData) error {
 	t := tableData{Head: []string{"Machine", "Latest backup", "Consistency", "Place for a restore", "Last drill"}, Empty: "No dataset has a virtual machine."}
-	all := slices.DeleteFunc(d.backups(s), func(b backup) bool { return b.settings.Machine == "" })
+	all := slices.DeleteFunc(backups(d.backend, s), func(b backup) bool { return b.settings.Machine == "" })
 	for _, b := range paginate(p, all, backup.filtered) {
 		consistency := tableCell{Text: cmp.Or(strings.ReplaceAll(string(b.Machine.Consistency), "_", " "), "unknown")}
 		if b.Machine.CrashConsistent() {

@@ -52,10 +52,8 @@ func (s *state) loss(c dataCopy) lossData {
 		return lossData{c.format(*c.rpo) + " of", c.name, "at " + c.target}
 	case c.complete.IsZero():
 		return lossData{"unknown for", c.name, ""}
-	case s.now().Sub(c.complete) > time.Hour:
-		return lossData{"changes of", c.name, "after " + s.clock(c.complete)}
 	}
-	return lossData{"changes of", c.name, "after " + c.complete.UTC().Format(clockFormat)}
+	return lossData{"changes of", c.name, "after " + words.Clock(c.complete, s.now())}
 }
 
 // gone reports whether a site is unreachable, down or lost.

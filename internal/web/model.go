@@ -55,7 +55,7 @@ var levelMarks = map[policy.Severity]string{policy.OK: "✓", policy.Warning: "!
 func (s *state) verdict() any {
 	v := s.Summary.Verdict
 	v.Cause = s.verdictCause()
-	d := problemData{Level: v.Level, Title: v.Title, Lines: []string{v.Text}}
+	d := problemData{Level: v.Level, Title: v.Title, Lines: []string{v.Text}, Next: s.nextStep(v.Next(), v.Command)}
 	if i := slices.IndexFunc(s.Summary.Problems, func(p summary.Problem) bool { return p.Cause == v.Cause }); i >= 0 {
 		d = s.problem(s.Summary.Problems[i])
 	}
@@ -79,11 +79,11 @@ type problemData struct {
 
 	// The rest is folded.
 	Text, Detail string
-	Error        string        // of drivers and stores
-	Covered      []problemData // the other problems that its card stands for
-	Items        []itemData    // the affected services or other objects, each with the reason
-	More         int           // items that are not listed
-	Warnings     []string      // that the problem explains
+	Error        string          // of drivers and stores
+	Covered      []problemData   // the other problems that its card stands for
+	Items        []itemData      // the affected services or other objects, each with the reason
+	More         int             // items that are not listed
+	Warnings     []words.Message // that the problem explains
 }
 
 type itemData struct {
@@ -157,11 +157,8 @@ func (s *state) problem(p summary.Problem) problemData {
 
 func (s *state) details(p summary.Problem) problemData {
 	d := problemData{
-		Key: p.Cause, Level: p.Severity, Title: p.Title, Detail: p.Explanation, Error: p.Error, Text: p.Advice, Next: s.problemStep(p),
+		Key: p.Cause, Level: p.Severity, Title: p.Title, Detail: p.WithoutError().Explanation(), Error: p.Error, Text: p.Advice, Next: s.problemStep(p),
 		For: s.since(p.Since), Since: s.clock(p.Since), More: max(0, len(p.Items)-maxItems),
-	}
-	if d.Detail != "" && (p.Separator == " " || p.Separator == ", ") && !strings.HasPrefix(d.Detail, "…") {
-		d.Detail = "… " + d.Detail // it continues the sentence of the title
 	}
 	if p.Ack != nil {
 		d.Ack = strings.TrimSuffix(p.Ack.Author+": "+p.Ack.Reason, ": ")
@@ -180,7 +177,7 @@ func (s *state) details(p summary.Problem) problemData {
 	}
 	for _, e := range p.Effects {
 		if e.Code != "" {
-			d.Warnings = append(d.Warnings, e.String()) // with its error
+			d.Warnings = append(d.Warnings, words.Message{Text: e.Text, Error: e.Error})
 		} else {
 			d.Items = append(d.Items, itemData{Name: e.Name, Text: e.Text})
 		}
@@ -215,6 +212,7 @@ type rowData struct {
 	Level                policy.Severity
 	Quiet                bool // healthy, without a note
 	Sites                [][]cellData
+	Unlisted             string // addresses of an override that belong to no site
 }
 
 type cellData struct {
@@ -229,6 +227,7 @@ func (s *state) row(svc summary.Service) rowData {
 		Service: string(svc.Service), Names: svc.NameText(), Note: svc.Note, Level: svc.Level,
 		Quiet: svc.Level == policy.OK && svc.Note == "", Sites: make([][]cellData, len(s.Summary.Sites)),
 	}
+	d.Unlisted = strings.Join(svc.Unlisted, ", ")
 	if slices.ContainsFunc(svc.Names, func(name string) bool { return !strings.Contains(d.Names, name) }) {
 		d.Hidden = strings.Join(svc.Names, " ")
 	}
@@ -238,6 +237,9 @@ func (s *state) row(svc summary.Service) rowData {
 			continue
 		}
 		cell := cellData{State: string(c.State), Answered: c.Answered, Title: c.Reason}
+		if c.Answered && svc.Unreachable() { // its checks fail, but it may serve
+			cell.State = string(summary.Unknown)
+		}
 		if c.Answered {
 			cell.Address = c.Address
 		}
@@ -248,7 +250,8 @@ func (s *state) row(svc summary.Service) rowData {
 
 // sameRow reports whether all fields that row reads are equal.
 func sameRow(a, b *summary.Service) bool {
-	return a.Service == b.Service && a.Level == b.Level && a.Note == b.Note && slices.Equal(a.Names, b.Names) && slices.Equal(a.Cells, b.Cells)
+	return a.Service == b.Service && a.Level == b.Level && a.Note == b.Note && slices.Equal(a.Names, b.Names) && slices.Equal(a.Cells, b.Cells) &&
+		slices.Equal(a.Unlisted, b.Unlisted)
 }
 
 // rowOrder returns the ids of the services' rows, those with problems first.
@@ -395,13 +398,7 @@ func (s *state) foot() any {
 	return d
 }
 
-// clock returns a time of day, with its date if it is not near: all times on the page are UTC.
+// clock returns a time of day, with its date unless that is today: all times on the page are UTC.
 func (s *state) clock(t time.Time) string {
-	switch {
-	case t.IsZero():
-		return ""
-	case t.Sub(s.now()).Abs() < 12*time.Hour:
-		return t.UTC().Format("15:04 UTC")
-	}
-	return t.UTC().Format("2006-01-02 15:04 UTC")
+	return words.Minute(t, s.now())
 }

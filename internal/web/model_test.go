@@ -77,7 +77,7 @@ func TestTwoPrimariesAreNoSource(t *testing.T) {
 	b.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{
 		{Site: "city-a", Role: "primary"}, {Site: "city-b", Role: "replica"}, {Site: "remote", Role: "primary"},
 	}}}
-	wantInElement(t, b, "data", "unknown → city-b")
+	wantInElement(t, b, "data", "<td>no primary known</td>")
 }
 
 func TestLostSiteShowsItsOutage(t *testing.T) {
@@ -100,10 +100,11 @@ func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
 func TestRawErrorsAreFolded(t *testing.T) {
 	const raw, folded = "dial tcp 192.0.2.1:5432: connection refused", "<samp>dial tcp 192.0.2.1:5432: connection refused</samp></details>"
 	b := withData()
-	b.status.Summary.Problems = []summary.Problem{{Cause: "lag", Title: "shopdb is unreachable", Explanation: "its lag is unknown", Error: raw}}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "lag", Fault: policy.Fault{Reason: "its lag is unknown", Title: "shopdb is unreachable", Error: raw}}}
 	b.status.Databases[0].Members[1].Error = raw
-	b.plans.Plans = []plan.Overview{{Obstacles: []string{"shopdb is unreachable: " + raw}}}
-	b.plans.Runs = []plan.Run{{Steps: []plan.StepRecord{{Evidence: "shopdb is unreachable: " + raw}}}}
+	reasons := []words.Message{{Text: "shopdb is unreachable", Error: raw}}
+	b.plans.Plans = []plan.Overview{{Obstacles: reasons}}
+	b.plans.Runs = []plan.Run{{Problem: words.Line(reasons), Reasons: reasons, Steps: []plan.StepRecord{{Evidence: words.Line(reasons)}}}}
 	wantInElement(t, b, "problems", "<h3>shopdb is unreachable</h3>", "<p>its lag is unknown</p>")
 	for _, id := range []string{"problems", "data", "plans", "runs"} {
 		wantInElement(t, b, id, folded)

@@ -141,6 +141,7 @@ type formData struct {
 	Answers        []answerData
 	More           int // answers that are not listed
 	Warn           []string
+	Intro          string   // precedes Confirm; "" if it has no statements that Pharos can't check
 	Confirm        []string // statements to be confirmed
 	Digest         string   // "" if the order can't be given
 	Command        string
@@ -231,16 +232,9 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 		form.reject(err)
 	} else {
 		form.Digest, form.Confirm, form.Danger = api.EffectDigest(p), p.Confirm, p.Metro != ""
-		s.describeEffect(&form, p)
-		verb := "This replaces "
-		if order.Clear {
-			verb = "This ends "
-		}
-		for _, e := range p.Replaced {
-			form.Warn = append(form.Warn, verb+summary.ReplacedText(e))
-		}
-		if run := summary.Planned(s.Decision.Services, order.Key, p.Metro); run != nil {
-			form.Warn = append(form.Warn, "This changes only DNS. To move the data too, run "+run.Command())
+		s.describeEffect(&form, p, order.Clear)
+		if caution := summary.OnlyDNS(s.Decision.Services, order.Key, p.Metro); caution != "" {
+			form.Warn = append(form.Warn, caution)
 		}
 	}
 	d.sendDialog(w, r, f, form, rejected)
@@ -349,8 +343,8 @@ func (s *state) inActiveMetro(service policy.ServiceID, id policy.SiteID) bool {
 	})
 }
 
-// describeEffect adds the changed answers of a dry run to the form.
-func (s *state) describeEffect(f *formData, p policy.Preview) {
+// describeEffect adds the changed answers of a dry run to the form. clears reports that the order ends another.
+func (s *state) describeEffect(f *formData, p policy.Preview, clears bool) {
 	ttls := map[string]uint32{}
 	for _, svc := range s.Decision.Services {
 		for _, n := range svc.Names {
@@ -367,11 +361,8 @@ func (s *state) describeEffect(f *formData, p policy.Preview) {
 			f.Answers = append(f.Answers, answerData{string(n.Service), strings.TrimSuffix(n.Name, "."), n.Before, n.After})
 		}
 	}
-	switches := words.Each(p.Switches, func(s policy.Switch) string {
-		return fmt.Sprintf("This first switches %s. Writes are blocked meanwhile.", s)
-	})
-	copies := words.Each(p.Copies, func(c policy.Copy) string { return fmt.Sprintf("This first copies %s, and waits for that.", c) })
-	f.More, f.Warn = max(0, changed-maxAnswers), slices.Concat(copies, switches, p.Warnings)
+	f.More = max(0, changed-maxAnswers)
+	f.Warn = slices.Concat(summary.Preparations(p), summary.SideEffects(p, clears), words.Unique(p.Warnings))
 	switch {
 	case len(p.Names) == 0:
 	case changed == 0 && len(p.Waiting) > 0:
@@ -382,21 +373,6 @@ func (s *state) describeEffect(f *formData, p policy.Preview) {
 		f.Effect = fmt.Sprintf("%d of %d answers change. Clients follow within %d s (TTL). Nothing has changed yet.", changed, len(p.Names), ttl)
 	}
 	for _, w := range summary.Waits(p.Waiting) {
-		f.Effect += " " + s.waitText(w)
+		f.Effect += " " + words.Sentence(w.Text(s.now()))
 	}
-}
-
-// waitText returns the time at which services return to a site after an order, or the reason why they wait for another order.
-func (s *state) waitText(w summary.Wait) string {
-	subject, returns, waits := string(w.Services[0]), "returns", "waits"
-	if len(w.Services) > 1 {
-		subject, returns, waits = fmt.Sprintf("%d services", len(w.Services)), "return", "wait"
-	}
-	if len(w.Datasets) > 0 {
-		return fmt.Sprintf("%s %s to %s after the next complete copy of %s.", subject, returns, w.Site, words.And(w.Datasets))
-	}
-	if w.Until.IsZero() {
-		return fmt.Sprintf("%s then %s for your order to return to %s: %s.", subject, waits, w.Site, w.Why)
-	}
-	return fmt.Sprintf("%s %s to %s at %s.", subject, returns, w.Site, s.clock(w.Until))
 }

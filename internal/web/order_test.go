@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // judged is a node that gives the same answer to each order.
@@ -29,7 +30,7 @@ func (j judged) Order(context.Context, policy.Order, api.OrderOptions) (api.Orde
 }
 
 func (j judged) DryRunPlan(context.Context, plan.Request) (plan.Forecast, error) {
-	return plan.Forecast{Obstacles: []string{"remote is drained"}}, j.rejected
+	return plan.Forecast{Obstacles: []words.Message{{Text: "remote is drained"}}}, j.rejected
 }
 
 // dialog returns the form of an order.
@@ -48,7 +49,7 @@ func TestDialogShowsLaterReturns(t *testing.T) {
 		{Service: "service-0001", WaitStatus: hold},
 		{Service: "service-0002", WaitStatus: policy.WaitStatus{Site: "city-a", Why: "return is manual"}},
 	}}}
-	want := "No answer changes at once. 2 services return to city-a at 12:05 UTC. service-0002 then waits for your order to return to city-a: return is manual."
+	want := "No answer changes at once. 2 services wait to return to city-a: hold of 5m0s, until 12:05:00 UTC. Service service-0002 waits to return to city-a: return is manual."
 	if got := dialog(t, b, "kind=drain&key=site/city-a&clear=yes"); !strings.Contains(got, want) {
 		t.Errorf("the dialog does not show %q: %s", want, got)
 	}
@@ -201,7 +202,7 @@ type farBehind struct {
 
 func (farBehind) DryRunPlan(_ context.Context, q plan.Request) (f plan.Forecast, _ error) {
 	if !q.DataLoss {
-		f.Obstacles = []string{"data loss of orders"}
+		f.Obstacles = []words.Message{{Text: "data loss of orders"}}
 	}
 	return f, nil
 }
@@ -229,7 +230,7 @@ func TestFailoverOverridesDataLoss(t *testing.T) {
 
 func TestDialogShowsTheCopies(t *testing.T) {
 	b := judged{fixed: node(services(1)), preview: policy.Preview{Copies: []policy.Copy{{Dataset: "uploads", From: "city-a", To: "city-b"}}}}
-	if got, want := dialog(t, b, "kind=drain&key=site/city-a"), "This first copies uploads from city-a to city-b"; !strings.Contains(got, want) {
+	if got, want := dialog(t, b, "kind=drain&key=site/city-a"), "First copies uploads from city-a to city-b"; !strings.Contains(got, want) {
 		t.Errorf("the dialog does not show %q: %s", want, got)
 	}
 }

@@ -21,7 +21,7 @@ type runData struct {
 	Covered   []problemData
 	Writes    string // when they are blocked
 	Blocks    bool   // they are blocked now
-	Problem   string
+	Problem   words.Message
 	Questions []string
 	Steps     []runStepData
 	Group     bool // Steps has a row for each plan of a group
@@ -31,7 +31,10 @@ type runData struct {
 	moved bool
 }
 
-type runStepData struct{ Mark, Step, Result, Text string }
+type runStepData struct {
+	Mark, Step, Result, Text string
+	Error                    string // it is folded
+}
 
 // stepMarks are the marks of the results of a step. A step without a result is in progress.
 var stepMarks = map[string]string{"ok": "ok", "failed": "critical", "": "failover"}
@@ -85,11 +88,11 @@ func (s *state) writes(r plan.Run) (text string, blocked bool) {
 	switch {
 	case slices.ContainsFunc(s.Summary.Services, func(v summary.Service) bool { return v.BlockedBy == r.ID }) && r.BlockedFor() == 0 && !r.Reopened,
 		slices.ContainsFunc(s.Summary.Databases, func(d policy.DatabaseStatus) bool { return d.Run == r.ID && d.Fenced }):
-		return fmt.Sprintf("Writes are blocked since %s, for %s.", r.Blocked.UTC().Format(clockFormat), s.since(r.Blocked)), true
+		return fmt.Sprintf("Writes are blocked since %s, for %s.", words.Clock(r.Blocked, s.now()), s.since(r.Blocked)), true
 	case len(r.Databases) == 0:
 	case r.BlockedFor() > 0 && r.Planned():
 		text = fmt.Sprintf("Writes were blocked for %s.", words.Lag(r.BlockedFor()))
-	case r.Blocked.IsZero() && r.State != plan.RollingBack:
+	case r.BlocksLater():
 		text = "Writes will be blocked from step fence to the end of step promote."
 	}
 	return text, false
@@ -99,11 +102,15 @@ func (s *state) writes(r plan.Run) (text string, blocked bool) {
 func runSteps(r plan.Run) (list []runStepData) {
 	for _, step := range r.Steps {
 		mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
-		list = append(list, runStepData{mark, string(step.Step), result, cmp.Or(step.Evidence, stepGoals[step.Step])})
+		row := runStepData{Mark: mark, Step: string(step.Step), Result: result, Text: cmp.Or(step.Evidence, stepGoals[step.Step])}
+		if step.Step == r.Step && step.Result == "" && r.Problem != "" {
+			row.Text, row.Error = cmp.Or(words.Briefs(r.Messages()), stepGoals[step.Step]), words.Errors(r.Messages())
+		}
+		list = append(list, row)
 	}
 	for _, step := range r.Sequence {
 		if !slices.ContainsFunc(r.Steps, func(begun plan.StepRecord) bool { return begun.Step == step }) {
-			list = append(list, runStepData{"idle", string(step), "not begun", stepGoals[step]})
+			list = append(list, runStepData{Mark: "idle", Step: string(step), Result: "not begun", Text: stepGoals[step]})
 		}
 	}
 	return list
@@ -128,14 +135,11 @@ func (s *state) openRuns() []runData {
 		}
 		d := runData{
 			ID: r.ID, Mark: "order", Title: fmt.Sprintf("%s: %s", api.RunTitle(r), r.State), moved: !r.Moved.IsZero(), For: s.since(r.Started),
-			By: r.Author, Reason: r.Reason, Problem: r.Problem, Next: s.runStep(r), Actions: s.runActions(r), Steps: runSteps(r),
+			By: r.Author, Reason: r.Reason, Next: s.runStep(r), Actions: s.runActions(r), Steps: runSteps(r),
 		}
 		d.Writes, d.Blocks = s.writes(r)
 		if r.Question != nil {
-			d.Questions = append(r.Question.Consequences(), words.Each(r.Question.Statements, plan.Statement.String)...)
-		}
-		if text := r.ApprovalText(); text != "" {
-			d.Questions = append(d.Questions, text+".")
+			d.Questions = append(r.Question.Lines(), r.Prompt()...)
 		}
 		if by := r.Approvers(); by != "" {
 			d.By += ", approved by " + by
@@ -143,14 +147,15 @@ func (s *state) openRuns() []runData {
 		if r.Question != nil || s.resumable(r) {
 			d.Mark = "warning"
 		}
-		if slices.ContainsFunc(d.Steps, func(step runStepData) bool { return step.Text == d.Problem }) {
-			d.Problem = ""
+		if r.State == plan.RollingBack || len(r.Steps) == 0 && r.Question == nil { // otherwise, the row of its step has it
+			d.Problem = words.Message{Text: words.Briefs(r.Messages()), Error: words.Errors(r.Messages())}
 		}
 		list = append(list, d)
 	}
 	for i, d := range list {
 		if c := s.card(summary.RunCause(d.ID)); c.Run != "" {
-			list[i].Title, list[i].Lines, list[i].Covered, list[i].Problem = c.Title, c.Lines, s.coveredBy(c), ""
+			list[i].Title, list[i].Lines, list[i].Covered, list[i].Problem = c.Title, c.Lines, s.coveredBy(c), words.Message{}
+			list[i].Next.Command = c.Command
 		}
 	}
 	return list
@@ -160,7 +165,7 @@ type planData struct {
 	Name, Text, Last string
 	Level            policy.Severity
 	State            string
-	Obstacles        []string
+	Obstacles        []words.Message // they are folded: the card of a problem has their cause
 	Goals            []meterData
 	DryRun           string // address; "" if the role does not permit it
 }
@@ -176,12 +181,12 @@ func (s *state) recoveryPlans() any {
 		d.Goals = append(d.Goals, s.lastDrill(p)...)
 		for _, r := range s.plans.Runs { // the newest run is last
 			if r.Plan == p.Name {
-				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Kind, r.State, s.clock(r.Started)) + words.Prefix(", approved by ", r.Approvers())
+				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Verb(), r.State, s.clock(r.Started)) + words.Prefix(", approved by ", r.Approvers())
 			}
 		}
 		switch ready, known := p.Ready(s.now()); {
 		case p.Outdated != "":
-			d.Level, d.State, d.Obstacles = policy.Warning, "needs a new dry run", []string{p.Outdated}
+			d.Level, d.State, d.Obstacles = policy.Warning, "needs a new dry run", []words.Message{words.Plain(p.Outdated)}
 		case p.Checked.IsZero():
 			d.State = "not checked yet"
 		case !known:
@@ -204,7 +209,7 @@ func (s *state) recoveryTime(p plan.Overview) meterData {
 	}
 	for _, r := range s.plans.Runs {
 		if outage := r.Duration(); r.Plan == p.Name && outage > 0 {
-			m = meterData{Name: "RTO", Text: fmt.Sprintf("in the %s of %s", r.Kind, s.clock(r.Started)), Value: words.Lag(outage)}
+			m = meterData{Name: "RTO", Text: fmt.Sprintf("in the %s of %s", r.Verb(), s.clock(r.Started)), Value: words.Lag(outage)}
 			m.fill(outage, p.RTO)
 		}
 	}
@@ -243,7 +248,9 @@ func (s *state) planLoss(p plan.Overview) (list []meterData) {
 		if len(copies) > 0 {
 			c := slices.MinFunc(copies, byRisk)
 			c.name, c.text = "RPO", "of "+c.name+" in a failover now"
-			list = append(list, recoveryPoint(c))
+			m := recoveryPoint(c)
+			m.Note = "" // the row of its data has the reason
+			list = append(list, m)
 		}
 	}
 	return list

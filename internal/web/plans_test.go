@@ -61,6 +61,14 @@ func TestRunSaysWhenWritesAreBlocked(t *testing.T) {
 	wantInElement(t, b, "runs", "Writes are blocked since 11:59:48 UTC, for 12s.")
 	b.plans.Runs[0].Steps, b.status.Summary.Databases = []plan.StepRecord{{Step: plan.StepPromote, Result: "ok", Ended: noon.Add(-9 * time.Second)}}, nil
 	wantInElement(t, b, "runs", "Writes were blocked for 3.0s.")
+
+	for _, step := range []plan.Step{plan.StepCheck, plan.StepProtect} { // a lost source accepts no writes anyway
+		failover := switchover(plan.Running, step)
+		failover.Kind = plan.Failover
+		if text, _ := new(state).writes(failover); text != "" {
+			t.Errorf("a failover in step %s says %q", step, text)
+		}
+	}
 }
 
 // commanded is a node that records the commands for runs.

@@ -26,6 +26,8 @@ const (
 
 	paramDataset, paramAt = "dataset", "at" // instead of a plan, for a restore in place: a time, or "latest"
 
+	paramUnplanned = "unplanned" // of a failback whose source is lost
+
 	paramAction = "action" // resume, skip or abort; without it, the form answers the question of the run
 )
 
@@ -63,7 +65,11 @@ func (s *state) problemStep(p summary.Problem) stepData {
 			return s.runStep(r) // a second run would replace this run
 		}
 	}
-	d := stepData{Command: p.Command, URL: s.runURL(url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}})}
+	q := url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}}
+	if run.Unplanned {
+		q.Set(paramUnplanned, "yes")
+	}
+	d := stepData{Command: p.Command, URL: s.runURL(q)}
 	if d.URL != "" {
 		d.Label = s.runTitle(plan.Kind(run.Kind), run.Plan) + "…"
 	}
@@ -170,7 +176,7 @@ func runRequest(f url.Values, caller api.Caller) (plan.Request, error) {
 	}
 	q := plan.Request{Plan: f.Get(paramPlan), Kind: plan.Failover, Author: caller.Author, Reason: reasonOf(f)}
 	if f.Get(paramKind) == string(plan.Failback) {
-		q.Kind = plan.Failback
+		q.Kind, q.Unplanned = plan.Failback, f.Has(paramUnplanned)
 	}
 	return q, nil
 }
@@ -226,13 +232,20 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 	d.sendDialog(w, r, f, form, rejected)
 }
 
+func runOf(q plan.Request) summary.Run {
+	return summary.Run{Plan: q.Plan, Kind: string(q.Kind), Unplanned: q.Unplanned}
+}
+
 // startForm returns the form that starts a run, with its dry run.
 func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Request) (formData, error) {
-	run := summary.Run{Plan: q.Plan, Kind: string(q.Kind)}
+	run := runOf(q)
 	form := formData{
 		Assets: assetsVersion, Action: "/run", Reason: q.Reason, Danger: true,
 		Fields:  []fieldData{{paramPlan, q.Plan}, {paramKind, string(q.Kind)}},
 		Command: run.Command(),
+	}
+	if q.Unplanned {
+		form.Fields = append(form.Fields, fieldData{paramUnplanned, "yes"})
 	}
 	q.Reason = "" // an invalid reason must not hide the effect and the field to correct it
 	s, err := readState(ctx, d.backend, caller.Role)
@@ -254,17 +267,16 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 // restoreRequest returns the restore of a form. A missing time is an error: it must not mean the latest state.
 func restoreRequest(f url.Values, caller api.Caller) (plan.Request, error) {
 	q := plan.Request{Dataset: f.Get(paramDataset), Kind: plan.Failover, Author: caller.Author, Reason: reasonOf(f)}
-	text := strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(f.Get(paramAt)), "UTC"))
+	text := strings.TrimSpace(f.Get(paramAt))
 	if text == "latest" {
 		return q, nil
 	}
-	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.RFC3339} {
-		if at, err := time.Parse(layout, text); err == nil && !at.IsZero() {
-			q.At = at.UTC()
-			return q, nil
-		}
+	at, err := words.ParseTime(text, time.Now())
+	if err != nil {
+		return q, api.ErrInvalid.Errorf("the time: %v, or latest", err)
 	}
-	return q, api.ErrInvalid.Errorf("found the time %q, expected latest, a time in UTC such as 2026-12-17 16:01:59, or with an offset such as 2026-12-17T17:01:59+01:00", text)
+	q.At = at.UTC()
+	return q, nil
 }
 
 // restoreForm returns the form that starts a restore in place, with its dry run.
@@ -290,22 +302,20 @@ func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData
 		return form
 	}
 	if len(forecast.Obstacles) > 0 {
-		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", forecast.Obstacles, dryRun
+		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", words.Each(forecast.Obstacles, words.Message.String), dryRun
 		return form
 	}
-	s.describeEffect(&form, forecast.Preview)
+	s.describeEffect(&form, forecast.Preview, false)
 	form.Digest = api.EffectDigest(forecast.Preview)
 	if q.Dataset != "" {
 		form.Digest += " " + forecast.Method // it names the time and the replaced data
-		form.Effect = "The dry run has found no obstacles. The restore asks for a last confirmation. All times are UTC. " + form.Effect
+		form.Effect = "The restore asks for a last confirmation. All times are UTC. " + form.Effect
 	} else {
 		form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
 	}
-	form.Warn = append(form.Warn, describeForecast(forecast).Warn...)
-	if forecast.Approvals > 0 {
-		form.Warn = append(form.Warn, fmt.Sprintf("The run starts only after %d operators have confirmed it.", forecast.Approvals))
-	}
-	if q.Kind == plan.Failover {
+	form.Warn = append(form.Warn, notes(forecast)...)
+	form.Effect = words.Clauses(" ", append([]string{form.Effect}, forecast.Verdict()...)...)
+	if !q.Planned() {
 		form.Confirm = forecast.Preview.Confirm
 	}
 	if ignored {
@@ -318,12 +328,12 @@ func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData
 // ignoreDataLoss is the statement that stands for --break-glass data-loss.
 const ignoreDataLoss = "The data loss is unknown or larger than usual. I override the safety rule data-loss."
 
-// forecast returns the dry run of a run. If only the rule data-loss rejects a failover, it returns the dry run
+// forecast returns the dry run of a run. If only the rule data-loss rejects an unplanned run, it returns the dry run
 // without that rule, and reports this.
 func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (f plan.Forecast, ignored bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 50*time.Second) // a store can hang, and the server ends a response after a minute
 	defer cancel()
-	if f, err = d.backend.DryRunPlan(ctx, q); err != nil || len(f.Obstacles) == 0 || q.Kind != plan.Failover {
+	if f, err = d.backend.DryRunPlan(ctx, q); err != nil || len(f.Obstacles) == 0 || q.Planned() {
 		return f, false, err
 	}
 	q.DataLoss = true
@@ -343,15 +353,20 @@ func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, erro
 		return formData{}, api.ErrConflict.Errorf("run %s waits for no confirmation", id)
 	}
 	question, err := json.Marshal(run.Question)
-	effect := "The run has started and waits for this confirmation."
-	if text := run.ApprovalText(); text != "" {
-		effect = text + "."
-	}
+	effect := cmp.Or(words.Clauses(" ", run.Prompt()...), "The run has started and waits for this confirmation.")
 	return formData{
 		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true,
 		Fields: []fieldData{{paramRun, id}}, Digest: string(question), Command: "pharos plan resume " + id,
-		Effect: effect, Warn: run.Question.Consequences(), Confirm: confirmations(*run.Question),
+		Effect: effect, Warn: run.Question.Consequences(), Intro: intro(run.Question.Statements), Confirm: confirmations(*run.Question),
 	}, err
+}
+
+// intro returns the sentence that precedes statements; "" if there are none.
+func intro(statements []plan.Statement) string {
+	if len(statements) == 0 {
+		return ""
+	}
+	return plan.StatementsIntro
 }
 
 // confirmations returns the statements that an operator must confirm one by one.
@@ -387,8 +402,8 @@ func (d *Dashboard) commandForm(ctx context.Context, f url.Values) (formData, er
 		form.Confirm = []string{fmt.Sprintf("I accept that the services may not work at %s.", run.To)}
 	case action != "abort":
 		return form, api.ErrInvalid.Errorf("found the action %q, expected resume, skip or abort", action)
-	case run.Step == plan.StepProtect:
-		form.Effect = fmt.Sprintf("Ends the run. The services and their data stay at %s.", run.To)
+	case run.AbortCaution() != nil:
+		form.Effect = words.Clauses(" ", run.AbortCaution()...)
 		form.Confirm = []string{fmt.Sprintf("I accept that data without a copy is lost if %s fails.", run.To)}
 	default:
 		form.Effect = fmt.Sprintf("Undoes all steps. The services and their data stay at %s.", words.And(run.From))

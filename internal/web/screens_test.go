@@ -80,3 +80,40 @@ func visibleText(root *html.Node) string {
 	}
 	return text
 }
+
+// The command line prints the cards as they are.
+func TestDashboardShowsEachCard(t *testing.T) {
+	for _, s := range situations.All(t) {
+		v := newView(demoNode{&fixed{status: s.Status, plans: s.Plans, datasets: s.Datasets}})
+		next(t, v, 0)
+		root, err := html.Parse(strings.NewReader(string(v.elements["runs"].html + v.elements["verdict"].html + v.elements["problems"].html)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		shown := visibleText(root.FirstChild)
+		for _, c := range s.Status.Summary.Cards {
+			for _, text := range append(c.Lines, c.Title, c.Command) {
+				if !strings.Contains(shown, text) {
+					t.Errorf("%s: the dashboard lacks %q:\n%s", s.Name, text, shown)
+				}
+			}
+		}
+	}
+}
+
+// Below the banner, only folded parts may have a raw error.
+func TestDashboardFoldsRawErrors(t *testing.T) {
+	for _, s := range situations.All(t) {
+		v := newView(demoNode{&fixed{status: s.Status, plans: s.Plans, datasets: s.Datasets}})
+		next(t, v, 0)
+		for _, id := range []string{"finishing", "data", "plans", "routes"} {
+			root, err := html.Parse(strings.NewReader(string(v.elements[id].html)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if text := situations.RawError(visibleText(root.FirstChild)); text != "" {
+				t.Errorf("%s: %s shows %q:\n%s", s.Name, id, text, visibleText(root.FirstChild))
+			}
+		}
+	}
+}

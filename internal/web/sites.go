@@ -229,6 +229,8 @@ func (s *state) siteBox(site summary.Site) siteData {
 	}
 	services := words.Count(site.Answers, "service")
 	switch down := s.downAt(site.Site); {
+	case down > 0 && site.State == summary.Unreachable: // they may still work there
+		box.Count, box.Answers = "fails", "answers "+services
 	case down > 0: // a longer text has no space in the box
 		box.Count, box.Answers = "fails", fmt.Sprintf("%s, %d down", services, down)
 	case site.Answers > 0:

@@ -177,6 +177,7 @@ type page struct {
 	Version  int64
 	Process  string
 	Assets   string
+	Nav      []optionData
 	Others   []Link // for the case that this node fails
 	elements map[string]template.HTML
 	Rows     []template.HTML
@@ -196,6 +197,7 @@ func (v *view) snapshot(ctx context.Context, caller api.Caller, open string, exp
 		Caller: caller, Node: v.state.Node.Name, Site: v.state.Node.Site, Cluster: v.state.Summary.Cluster,
 		Now: v.state.now().UTC().Format(clockFormat), Version: v.version, Process: v.state.process(), Assets: assetsVersion, Others: v.backend.Dashboards(), elements: map[string]template.HTML{},
 	}
+	p.Nav = pages(v.backend, v.state, "/")
 	for _, section := range sections {
 		p.elements[section.id] = v.elements[section.id].html
 	}

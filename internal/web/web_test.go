@@ -17,6 +17,7 @@ import (
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -138,9 +139,9 @@ func TestForeignTextIsOnlyText(t *testing.T) {
 	list := services(1)
 	list[0].Note, list[0].Cells[1].Reason, list[0].Cells[1].State = hostile, hostile, summary.Down
 	b := node(list)
-	b.status.Summary.Problems = []summary.Problem{{Cause: "x", Title: hostile, Advice: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "x", Fault: policy.Fault{Title: hostile}, Advice: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
 	b.status.Decision.Drains = []policy.DrainStatus{{Key: "site/" + hostile, Author: hostile, Reason: hostile}}
-	b.plans.Plans = []plan.Overview{{Name: hostile, Obstacles: []string{hostile}}}
+	b.plans.Plans = []plan.Overview{{Name: hostile, Obstacles: []words.Message{{Text: hostile}}}}
 	b.plans.Runs = []plan.Run{{ID: "to-remote-1", State: plan.Running, Problem: hostile, Steps: []plan.StepRecord{{Evidence: hostile}}}}
 	p, err := newView(b).snapshot(t.Context(), api.Caller{Author: "ann", Role: api.Read}, "", "")
 	if err != nil {
@@ -226,7 +227,7 @@ func TestUnknownRecoveryPointIsNotZero(t *testing.T) {
 		{Dataset: "vms", Target: "remote", Goal: 5 * time.Minute, State: replication.State{CompleteTo: noon.Add(-10 * time.Minute)}},
 	}}
 	s.Summary.Now = noon
-	list := s.data().([]meterData)
+	list := words.Each(s.data().([]dataRow), func(r dataRow) meterData { return r.Details[0] })
 	if d := list[0]; d.Value != "unknown" || d.Width != 0 {
 		t.Errorf("never copied: %+v", d)
 	}
@@ -250,7 +251,7 @@ func TestOldReportsProveNothing(t *testing.T) {
 		t.Errorf("plan: %+v", p)
 	}
 	s.plans.Plans[0].Checked, s.plans.Plans[0].Outdated = noon, "city-a is unreachable or lost"
-	if p := s.recoveryPlans().([]planData)[0]; p.State != "needs a new dry run" || p.Obstacles[0] != "city-a is unreachable or lost" {
+	if p := s.recoveryPlans().([]planData)[0]; p.State != "needs a new dry run" || p.Obstacles[0].Text != "city-a is unreachable or lost" {
 		t.Errorf("plan with a dead source: %+v", p)
 	}
 }

@@ -132,6 +132,8 @@ func (st *step) setAnswer(sv *service, n int, a *policy.Answer, full uint32) {
 		st.answersDigest = xor(st.answersDigest, sv.digests[n])
 		if same {
 			a = old
+		} else if !old.Fail && !slices.EqualFunc(old.Choices, a.Choices, sameAddresses) { // a node that has waited for peers has missed the change
+			sv.changed[n] = st.now
 		}
 	}
 	if st.rev != nil { // a service can be evaluated twice in one step, and return to its first answer

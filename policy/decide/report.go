@@ -144,7 +144,9 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 		if s.peerWait != nil || s.overrideFor(svc, n, nil) != nil {
 			d = s.decisionFor(svc, n)
 		}
-		st.Names = append(st.Names, s.nameStatus(s.svcs[svc].answers[n], d))
+		name := s.nameStatus(s.svcs[svc].answers[n], d)
+		name.Changed = s.svcs[svc].changed[n]
+		st.Names = append(st.Names, name)
 	}
 	return st
 }

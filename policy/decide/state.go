@@ -71,6 +71,7 @@ type service struct {
 	main       chain
 	inOverride map[policy.Stamp]chain // by the stamp of the site override
 	answers    []*policy.Answer       // by name
+	changed    []time.Time            // by name: see policy.NameStatus
 	ttls       []uint32               // TTLs without a pending change, by name
 	digests    [][32]byte
 	status     *policy.ServiceStatus // cached until the next evaluation, without check results; immutable
@@ -203,6 +204,7 @@ func (s *State) useIndex(ix *index) {
 		s.svcs[i].inOverride = map[policy.Stamp]chain{}
 		s.svcs[i].answers = make([]*policy.Answer, len(ix.services[i].Names))
 		s.svcs[i].working = make([]*policy.Answer, len(ix.services[i].Names))
+		s.svcs[i].changed = make([]time.Time, len(ix.services[i].Names))
 		s.svcs[i].ttls = make([]uint32, len(ix.services[i].Names))
 		s.svcs[i].digests = make([][32]byte, len(ix.services[i].Names))
 	}
@@ -226,6 +228,7 @@ func (s *State) fork() *State {
 		f.svcs[i].inOverride = maps.Clone(s.svcs[i].inOverride)
 		f.svcs[i].answers = slices.Clone(s.svcs[i].answers)
 		f.svcs[i].working = slices.Clone(s.svcs[i].working)
+		f.svcs[i].changed = slices.Clone(s.svcs[i].changed)
 		f.svcs[i].ttls = slices.Clone(s.svcs[i].ttls)
 		f.svcs[i].digests = slices.Clone(s.svcs[i].digests)
 	}
@@ -424,6 +427,7 @@ func (st *step) keepAnswers(oldIx *index, i int, old service) {
 		}
 		st.svcs[ref.svc].answers[ref.name] = old.answers[n]
 		st.svcs[ref.svc].ttls[ref.name] = old.ttls[n]
+		st.svcs[ref.svc].changed[ref.name] = old.changed[n]
 		st.svcs[ref.svc].digests[ref.name] = old.digests[n]
 	}
 }

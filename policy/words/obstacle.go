@@ -1,16 +1,20 @@
 package words
 
-import "strings"
-
 // Obstacle is a state that prevents a change, with the step that removes it. It can only be made with both.
 type Obstacle struct {
-	cause, next string
-	vital       bool
+	message Message
+	vital   bool
 }
 
 // NewObstacle returns an obstacle of planned changes; for a rescue it is only a warning. next must be
 // possible in the state that cause describes, and its commands must work as they are printed.
-func NewObstacle(cause, next string) Obstacle { return Obstacle{cause: cause, next: next} }
+func NewObstacle(cause, next string) Obstacle { return Plain(cause).Until(next) }
+
+// Until is like NewObstacle for a cause that may have a raw error.
+func (m Message) Until(next string) Obstacle {
+	m.Remedy = next
+	return Obstacle{message: m}
+}
 
 // VitalIf returns an obstacle that stops a rescue too, if that would be impossible or unsafe.
 func (o Obstacle) VitalIf(vital bool) Obstacle {
@@ -21,28 +25,19 @@ func (o Obstacle) VitalIf(vital bool) Obstacle {
 // Vital reports whether the obstacle stops a rescue.
 func (o Obstacle) Vital() bool { return o.vital }
 
-// Cause returns the state that is in the way.
-func (o Obstacle) Cause() string { return o.cause }
+// Cause returns the state that is in the way, with its raw error.
+func (o Obstacle) Cause() string { return Clauses(": ", o.message.Text, o.message.Error) }
 
 // Next returns the step that removes the obstacle.
-func (o Obstacle) Next() string { return o.next }
+func (o Obstacle) Next() string { return o.message.Remedy }
+
+// Message returns the parts of the obstacle.
+func (o Obstacle) Message() Message { return o.message }
 
 // Of returns the obstacle with the name of its object in front.
 func (o Obstacle) Of(object string) Obstacle {
-	o.cause = object + ": " + o.cause
+	o.message = o.message.Of(object)
 	return o
 }
 
-func (o Obstacle) String() string { return o.cause + ": " + o.next }
-
-// ParseObstacle reverses String, for display only: both parts can have colons. Without any, the text is the cause.
-func ParseObstacle(text string) Obstacle {
-	i := strings.Index(text, ": run ")
-	if i < 0 {
-		i = strings.LastIndex(text, ": ")
-	}
-	if i < 0 {
-		return Obstacle{cause: text}
-	}
-	return NewObstacle(text[:i], text[i+len(": "):])
-}
+func (o Obstacle) String() string { return o.message.String() }

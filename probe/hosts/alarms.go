@@ -23,17 +23,23 @@ func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 		if n.err != nil && now.Sub(n.failingSince) >= alarmAfter {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmHostUnresolved, Severity: policy.Warning, Cause: "host/" + host, Since: n.failingSince,
-				Title: subject + " can't be resolved", Detail: fmt.Sprintf("%s: %v", host, n.err), Error: n.err.Error(),
-				Advice:  "while no node resolves it, its last addresses stay in use: repair the resolver, or set dns.resolvers",
+				Fault: policy.Fault{
+					Title:  subject + " can't be resolved",
+					Reason: "the lookup of " + host + " fails",
+					Error:  n.err.Error(),
+				},
+				Remedy:  "while no node resolves it, its last addresses stay in use: repair the resolver, or set dns.resolvers",
 				Command: "pharos doctor",
 			})
 		}
 		if len(n.ignored) > 0 {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmHostAddressIgnored, Severity: policy.Warning, Cause: "host-address/" + host, Since: n.ignoredSince, Shared: true,
-				Title:   subject + " has addresses that are ignored",
-				Detail:  fmt.Sprintf("%s resolves to %s, expected no loopback, link-local or multicast address, and none of the configuration", host, addressList(n.ignored)),
-				Advice:  "correct the records of that name, or the key host",
+				Fault: policy.Fault{
+					Title:  subject + " has addresses that are ignored",
+					Reason: fmt.Sprintf("%s resolves to %s, expected no loopback, link-local or multicast address, and none of the configuration", host, addressList(n.ignored)),
+				},
+				Remedy:  "correct the records of that name, or the key host",
 				Command: "pharos status " + string(e.Service),
 			})
 		}

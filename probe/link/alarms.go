@@ -30,15 +30,15 @@ func Alarms(links []Measured, voteTTL time.Duration, now time.Time) []policy.Ala
 		down := l.State == Down && now.Sub(l.Since) >= voteTTL+time.Second
 		switch {
 		case l.State == Degraded && l.Outage < voteTTL+reportedAfter:
-			a.Code, a.Title, a.Detail = policy.AlarmLinkDegraded, "link "+l.Name+" is degraded", l.Reason
+			a.Code, a.Title, a.Reason = policy.AlarmLinkDegraded, "link "+l.Name+" is degraded", l.Reason
 		case down && l.FarReachable:
 			a.Code, a.Stage = policy.AlarmLinkFiltered, 1
 			a.Title = fmt.Sprintf("link %s: no reply to STAMP packets from %s", l.Name, l.Far)
-			a.Separator, a.Detail = ", ", "although its nodes are reachable: check that the firewalls allow the UDP port cluster.stamp_port"
+			a.Remedy = "its nodes are reachable: check that the firewalls allow the UDP port cluster.stamp_port"
 		case down && len(l.UpFrom) > 0:
 			a.Code, a.Stage, a.Site = policy.AlarmLinkDown, 2, l.Far
-			a.Title = "link " + l.Name + " down"
-			a.Separator, a.Detail = "; ", fmt.Sprintf("%s is up, reachable from %s", l.Far, l.UpFrom[0])
+			a.Title = "link " + l.Name + " is down"
+			a.Reason = fmt.Sprintf("%s is up, reachable from %s", l.Far, l.UpFrom[0])
 		default:
 			continue
 		}

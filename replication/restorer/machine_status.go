@@ -45,20 +45,34 @@ func (s Status) ExportOf(run string) (Export, bool) {
 }
 
 // Text describes the machine, such as "reads from vault: 3 GB of 20 GB copied".
-func (e Export) Text() string {
+func (e Export) Text() string { return words.Clauses(": ", e.state(), e.rawError()) }
+
+// Message returns Text after a subject.
+func (e Export) Message(subject string) words.Message {
+	return words.Message{Text: subject + " " + e.state(), Error: e.rawError()}
+}
+
+func (e Export) rawError() string {
+	if e.State == machine.CopyUnavailable {
+		return cmp.Or(e.Fault, e.Error)
+	}
+	return e.Fault
+}
+
+func (e Export) state() string {
 	store, paused := e.Choice.Store, ""
 	if e.Paused {
 		paused = "is paused: "
 	}
 	switch {
 	case e.Fault != "":
-		return "depends on " + store + ": " + e.Fault
+		return "depends on " + store
 	case e.Machine == "":
 		return "has left the volumes " + e.Volumes + ".*, which keep a recovery point in " + store + ": delete them"
 	case e.State == machine.CopyShutOff:
 		return "is shut off, and depends on " + store + " until it has run long enough to copy its disks"
 	case e.State == machine.CopyUnavailable:
-		return cmp.Or(paused, "can't be copied: ") + store + " is unavailable: " + e.Error
+		return cmp.Or(paused, "can't be copied: ") + store + " is unavailable"
 	case e.State == machine.CopyDamaged:
 		return cmp.Or(paused, "can't be copied: ") + "a block of " + e.Disk + " is damaged in " + store
 	case e.State == machine.CopyFull:
@@ -79,30 +93,31 @@ const (
 
 // alarm returns the alarm about an export of a place, if it has any.
 func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
+	state := e.Message(e.Machine + " on " + s.Node)
 	a := policy.AlarmStatus{
 		Severity: policy.Critical, Cause: "export/" + s.Dataset + "/" + s.Node + "/" + e.Run, Since: e.Since,
-		Detail: e.Machine + " on " + s.Node + " " + e.Text(), Error: cmp.Or(e.Fault, e.Error),
+		Fault: policy.Fault{Reason: state.Text, Error: state.Error},
 	}
 	switch former := e.Machine != s.Machine && s.Machine != ""; {
 	case former && !e.Paused, e.Machine == "":
 		return a, false
 	case e.State == machine.CopyDamaged:
 		a.Code, a.Title = policy.AlarmMachineDamaged, "disk "+e.Disk+" of "+s.Dataset+" has a damaged block"
-		a.Advice, a.Command = "no earlier recovery point there has that block: repair the store", "pharos backup list "+s.Dataset
+		a.Remedy, a.Command = "no earlier recovery point there has that block: repair the store", "pharos backup list "+s.Dataset
 		if !e.Intact.IsZero() {
 			flags := fmt.Sprintf("--at %q", e.Intact.UTC().Format(time.DateTime))
 			if !e.Choice.AsOf.IsZero() {
 				flags += fmt.Sprintf(" --as-of %q", e.Choice.AsOf.UTC().Format(time.DateTime))
 			}
-			a.Advice = fmt.Sprintf("repair the store, or run 'pharos restore --plan PLAN %s' with a single plan whose target is %s: "+
+			a.Remedy = fmt.Sprintf("repair the store, or run 'pharos restore --plan PLAN %s' with a single plan whose target is %s: "+
 				"all its datasets then return to that time, the latest without this damage", flags, s.Site)
 		}
 	case e.Paused && now.Sub(e.Since) > resumeTime:
 		a.Code, a.Title = policy.AlarmMachinePaused, "the guest of "+s.Dataset+" is paused"
-		a.Advice = "fix the cause; " + s.Node + " then resumes the guest by itself"
+		a.Remedy = "fix the cause; " + s.Node + " then resumes the guest by itself"
 	case now.Sub(e.Since) > stuckTime:
 		a.Code, a.Severity, a.Title = policy.AlarmMachineCopyStuck, policy.Warning, "the disks of "+s.Dataset+" are not being copied"
-		a.Advice = "the machine must run, and its pool needs room; it gets no recovery point until its disks are local"
+		a.Remedy = "the machine must run, and its pool needs room; it gets no recovery point until its disks are local"
 	default:
 		return a, false
 	}

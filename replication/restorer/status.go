@@ -120,9 +120,10 @@ func Alarms(places []Status) []policy.AlarmStatus {
 			continue
 		}
 		a := policy.AlarmStatus{
-			Code: policy.AlarmRestoreFailing, Severity: policy.Warning, Cause: "restore/" + s.Dataset + "/" + s.Node,
-			Title: "the restore of " + s.Dataset + " fails", Detail: t.Error, Error: t.Error, Since: t.FailingSince,
-			Advice: fmt.Sprintf("fix the cause on %s; the node tries again by itself", s.Node), Command: "pharos plan status " + t.Run,
+			Code: policy.AlarmRestoreFailing, Severity: policy.Warning, Cause: "restore/" + s.Dataset + "/" + s.Node, Since: t.FailingSince,
+			Fault:   policy.Fault{Title: "the restore of " + s.Dataset + " fails", Error: t.Error},
+			Remedy:  fmt.Sprintf("fix the cause on %s; the node tries again by itself", s.Node),
+			Command: "pharos plan status " + t.Run,
 		}
 		if t.Phase == Installing || t.Phase == Installed { // the user of the path may be stopped, or a machine does not start
 			a.Severity, a.Title = policy.Critical, "the restored data of "+s.Dataset+" can't be put in service"

@@ -132,9 +132,12 @@ func Alarms(all []Status) (alarms []policy.AlarmStatus) {
 		}
 		alarms = append(alarms, policy.AlarmStatus{
 			Code: policy.AlarmZoneDSMismatch, Severity: policy.Critical, Cause: "ds/" + s.Zone, Shared: true,
-			Title:  "the DS record of " + s.Zone + " matches no key",
-			Detail: "validating resolvers reject all answers of the zone",
-			Advice: advice, Command: "pharos zone status " + s.Zone,
+			Fault: policy.Fault{
+				Title:  "the DS record of " + s.Zone + " matches no key",
+				Effect: "validating resolvers reject all answers of the zone",
+			},
+			Remedy:  advice,
+			Command: "pharos zone status " + s.Zone,
 		})
 	}
 	return alarms

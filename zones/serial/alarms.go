@@ -27,19 +27,22 @@ func Alarms(zones []Status, self policy.NodeID, now time.Time) (list []policy.Al
 		zone := strings.TrimSuffix(s.Zone, ".")
 		a := policy.AlarmStatus{
 			Code: policy.AlarmSecondaryBehind, Severity: policy.Warning, Cause: "secondary/" + s.Address(), Since: s.Since, Shared: true,
-			Title:  fmt.Sprintf("secondary %s is not in sync", s.Address()),
-			Detail: fmt.Sprintf("%s is %s at %s%s", zone, s.State, s.Name, words.Prefix(": ", s.Reason)),
-			Advice: s.Advice, Command: "pharos zone status " + zone,
+			Fault: policy.Fault{
+				Title:  fmt.Sprintf("secondary %s is not in sync", s.Address()),
+				Reason: fmt.Sprintf("%s is %s at %s", zone, s.State, s.Name) + words.Prefix(": ", s.Reason),
+			},
+			Remedy:  s.Advice,
+			Command: "pharos zone status " + zone,
 		}
 		if s.Remedy != "" {
 			a.Severity, a.Command = policy.Critical, s.Remedy
 			a.Title = fmt.Sprintf("secondary %s may send clients to a site that is down", s.Address())
 		}
 		if s.State == Unknown {
-			a.Detail = fmt.Sprintf("the serial of %s at %s is unknown%s", zone, s.Name, words.Prefix(": ", s.Reason))
+			a.Reason, a.Error = fmt.Sprintf("the serial of %s at %s is unknown", zone, s.Name), s.Reason
 		}
 		if more := s.Zones - s.InSync - 1; more > 0 {
-			a.Detail += fmt.Sprintf(" (and %s)", words.Count(more, "more zone"))
+			a.Detail = "likewise " + words.Count(more, "more zone")
 		}
 		list = append(list, a)
 	}

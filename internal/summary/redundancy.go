@@ -1,0 +1,128 @@
+package summary
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// redundancyProblem reports the services that can't fail over automatically, unless failed sites explain that.
+// faults are the problems that nodes report.
+func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []Problem) []Problem {
+	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning, Provisional: true}
+	var affected []Service
+	var drains []*policy.DrainStatus // of each missing endpoint; nil for one that is not drained
+	for _, s := range v.services {
+		if !s.bare || v.explained(s, failed) {
+			continue
+		}
+		item := Item{Cause: "redundancy/" + string(s.Service), Name: string(s.Service), Text: v.outage(s)}
+		for _, c := range s.Cells {
+			if c.State == Up || v.site(c.Site).Metro != s.Metro {
+				continue
+			}
+			item.Since, item.brief = latest(item.Since, c.Since), cmp.Or(item.brief, v.cellBrief(c))
+			p.lacks, drains = append(p.lacks, c.Site), append(drains, c.drain)
+			if v.siteState(*v.site(c.Site)) == SiteDrained {
+				p.sites = words.Unique(append(p.sites, c.Site))
+			}
+		}
+		if item.Text == "" {
+			item.Text, item.Since = fmt.Sprintf("metro %s has no second endpoint", s.Metro), s.failedOver
+			item.brief = words.Capital(item.Text)
+		}
+		affected = append(affected, s)
+		p.Items, p.Since = append(p.Items, item), latest(p.Since, item.Since)
+	}
+	if len(p.Items) == 0 {
+		return nil
+	}
+	p.Title = fmt.Sprintf("%d services have no redundancy", len(p.Items))
+	if len(p.Items) == 1 {
+		p.Title = p.Items[0].Name + " has no redundancy"
+	}
+	p.Command = explain(affected)
+	away := slices.DeleteFunc(slices.Clone(affected), func(s Service) bool { return len(v.productionCells(s, s.Metro)) > 0 })
+	switch metro := v.repairedMetro(away); {
+	case metro != "":
+		v.adviseFailback(&p, away, metro, faults)
+	case len(drains) > 0 && !slices.Contains(drains, nil):
+		p.Advice, p.next = endDrain, undrain(drains[0])
+	}
+	return []Problem{p}
+}
+
+// productionCells returns the endpoints of a service at the production sites of a metro.
+func (v *view) productionCells(s Service, metro policy.MetroID) []Cell {
+	return slices.DeleteFunc(slices.Clone(s.Cells), func(c Cell) bool {
+		site := v.site(c.Site)
+		return site.Metro != metro || site.Role != policy.Production
+	})
+}
+
+// repairedMetro returns the metro to which services can return from a standby site, with two healthy
+// endpoints each. These may be drained. It is "" if there is no such metro, or no service.
+func (v *view) repairedMetro(away []Service) policy.MetroID {
+	if len(away) == 0 || !v.decides() {
+		return ""
+	}
+	broken := func(c Cell) bool {
+		return !c.healthy || c.State == Lost || v.siteState(*v.site(c.Site)) == Unreachable
+	}
+	for _, metro := range v.metros() {
+		bare := func(s Service) bool { return len(slices.DeleteFunc(v.productionCells(s, metro), broken)) < 2 }
+		if !slices.ContainsFunc(away, bare) {
+			return metro
+		}
+	}
+	return ""
+}
+
+// adviseFailback sets the next step on the way back to a repaired metro: the end of its drains, the wait
+// for its data, or the failback.
+func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, faults []Problem) {
+	repaired := fmt.Sprintf("The production sites in %s work again", metro)
+	for _, s := range away {
+		for _, c := range v.productionCells(s, metro) {
+			if c.drain != nil {
+				p.Advice = fmt.Sprintf("%s, but %s is drained by %s. End the drain, then fail back.", repaired, c.Site, c.drain.Author)
+				p.next = undrain(c.drain)
+				return
+			}
+		}
+	}
+	order := v.failover(away, metro)
+	p.Advice = repaired + ". Fail back once their data is up to date."
+	if run := Planned(v.Services, order.Key, metro); run != nil && v.awaitsData(away, metro, faults) {
+		p.Command = run.DryRunCommand()
+		return
+	}
+	p.next = order
+}
+
+// awaitsData reports whether a metro still lacks a replica or a copy that services need.
+func (v *view) awaitsData(services []Service, metro policy.MetroID, faults []Problem) bool {
+	incomplete := slices.ContainsFunc(v.copiesFor(services, metro), func(c Copy) bool { return c.CompleteTo.IsZero() })
+	return incomplete || slices.ContainsFunc(faults, func(f Problem) bool {
+		blocks := f.Code == policy.AlarmNoReplica || f.Code == policy.AlarmPlanWouldFail
+		return blocks && slices.ContainsFunc(f.dependsOn, func(site policy.SiteID) bool { return v.site(site).Metro == metro })
+	})
+}
+
+// copiesFor returns the copies in a metro of the data that services need.
+func (v *view) copiesFor(services []Service, metro policy.MetroID) []Copy {
+	wanted := map[policy.ServiceID]bool{}
+	for _, s := range services {
+		wanted[s.Service] = true
+	}
+	return slices.DeleteFunc(slices.Clone(v.copies), func(c Copy) bool {
+		users := c.Services
+		if i := slices.IndexFunc(v.databases, func(d policy.DatabaseStatus) bool { return d.Database == c.Name }); users == nil && i >= 0 {
+			users = v.databases[i].NeededBy
+		}
+		return v.site(c.Site).Metro != metro || !slices.ContainsFunc(users, func(id policy.ServiceID) bool { return wanted[id] })
+	})
+}

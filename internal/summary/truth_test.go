@@ -1,0 +1,194 @@
+package summary
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// atRemote returns the status of edge-a after a plan has moved all services to remote.
+func atRemote(services int) policy.Status {
+	st := threeSites(services)
+	st.Node = "edge-a"
+	answerWith(&st, 2)
+	for i := range st.Services {
+		st.Services[i].ActiveMetro, st.Services[i].Plan = "far", policy.Plan{Name: "to-remote", From: "city", To: "far"}
+	}
+	return st
+}
+
+func drain(st *policy.Status, site int) {
+	st.Sites[site].Drained = true
+	st.Drains = append(st.Drains, policy.DrainStatus{Key: "site/" + string(st.Sites[site].Site), Author: "ann", Reason: "power", Given: noon})
+}
+
+// screenOf returns the cards as 'pharos status' shows them.
+func screenOf(st policy.Status, own NodeReport) (text string) {
+	own.Node = st.Node
+	for _, c := range New(st, []NodeReport{own}).Cards {
+		text += words.Clauses("\n", slices.Concat([]string{c.Title}, c.Lines, []string{words.Prefix("→ ", c.Command)})...) + "\n"
+	}
+	return text
+}
+
+func wantOnScreen(t *testing.T, screen string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		text, forbidden := strings.CutPrefix(text, "!")
+		if strings.Contains(screen, text) == forbidden {
+			t.Errorf("expected %q on the screen: %t\n%s", text, !forbidden, screen)
+		}
+	}
+}
+
+func TestServiceWithoutContactIsUnreachable(t *testing.T) {
+	for _, quorum := range []bool{true, false} {
+		st := atRemote(2)
+		fail(&st, "remote", "timeout")
+		cutOff(&st, "remote")
+		if st.HasQuorum = quorum; !quorum {
+			cutOff(&st, "city-b")
+		}
+		wantOnScreen(t, screenOf(st, NodeReport{}), "All 2 services are unreachable from here\n", "Look at remote first", "!are down",
+			"→ pharos failback to-remote --unplanned --reason")
+		if s := New(st, nil); s.Verdict.Level != policy.Critical || s.Services[0].Note != "unreachable from here" {
+			t.Errorf("found the level %s and the note %q", s.Verdict.Level, s.Services[0].Note)
+		}
+	}
+}
+
+func TestServiceWithContactIsDown(t *testing.T) {
+	st := atRemote(2)
+	fail(&st, "remote", "503")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "All 2 services are down\n", "!Look at", "→ pharos failback to-remote --reason")
+
+	st = threeSites(1) // only the sites without the answer are cut off
+	st.Node, st.HasQuorum = "edge-a", false
+	fail(&st, "city-a", "503")
+	cutOff(&st, "city-b")
+	cutOff(&st, "remote")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down\n", "fail in city-a: 503")
+
+	st = atRemote(2)
+	st.Services[0].ActiveMetro, st.Services[0].Names[0].A = "city", []string{"10.1.0.0"}
+	for _, site := range st.Sites {
+		fail(&st, site.Site, "503")
+	}
+	cutOff(&st, "remote")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down, and s001 is unreachable from here\n")
+}
+
+func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
+	orders := NodeReport{Databases: []policy.DatabaseStatus{{Database: "orders", NeededBy: []policy.ServiceID{"s000"}, Writes: policy.Writes{State: policy.Writable}}}}
+	for name, tc := range map[string]struct {
+		a, aaaa []string
+		own     NodeReport
+		want    string // "" if the service is up
+	}{
+		"unlisted":               {a: []string{"192.0.2.99"}, want: "No health check covers 192.0.2.99."},
+		"partly unlisted":        {a: []string{"10.1.0.0", "192.0.2.99"}, want: "No health check covers 192.0.2.99."},
+		"unlisted over IPv6":     {a: []string{"10.1.0.0"}, aaaa: []string{"2001:db8::1"}, want: "No health check covers 2001:db8::1."},
+		"away from its database": {a: []string{"10.3.0.0"}, own: orders, want: "another metro than its database"},
+		"beside its database":    {a: []string{"10.2.0.0"}, own: orders},
+		"without a database":     {a: []string{"10.3.0.0"}},
+	} {
+		st := threeSites(1)
+		n := &st.Services[0].Names[0]
+		n.A, n.AAAA, n.Override = tc.a, tc.aaaa, "service/s000"
+		if tc.own.Node = st.Node; (New(st, []NodeReport{tc.own}).Verdict.Level == policy.OK) != (tc.want == "") {
+			t.Errorf("%s: found\n%s", name, screenOf(st, tc.own))
+		}
+		if tc.want != "" {
+			wantOnScreen(t, screenOf(st, tc.own), "s000 is overridden, not checked", tc.want, "→ pharos override clear --service s000")
+		}
+	}
+}
+
+// An outage begins when customers are sent to the failed endpoint, by any order or by its end.
+func TestOutageCountsFromTheAnswer(t *testing.T) {
+	ordered := noon.Add(-4 * time.Second)
+	for name, change := range map[string]func(*policy.ServiceStatus){
+		"override": func(s *policy.ServiceStatus) { s.Names[0].Changed = ordered },
+		"failover": func(s *policy.ServiceStatus) { s.MovedBy.Given = ordered },
+	} {
+		st := atRemote(1)
+		fail(&st, "remote", "503")
+		if change(&st.Services[0]); !New(st, nil).Verdict.Since.Equal(ordered) {
+			t.Errorf("%s: the outage lasts since %v, expected %v", name, New(st, nil).Verdict.Since, ordered)
+		}
+	}
+}
+
+func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
+	st := atRemote(1)
+	wantOnScreen(t, screenOf(st, NodeReport{}), `→ pharos failback to-remote --reason`)
+	noReplica := policy.AlarmStatus{Code: policy.AlarmNoReplica, Cause: "x", DependsOn: []policy.SiteID{"city-a"}}
+	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{noReplica}}), "→ pharos failback to-remote --dry-run")
+	uploads := Copy{Name: "uploads", Services: []policy.ServiceID{"s000"}, Site: "city-a"}
+	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{uploads}}), "→ pharos failback to-remote --dry-run")
+
+	drain(&st, 1)
+	wantOnScreen(t, screenOf(st, NodeReport{}), "End the drain, then fail back.", "→ pharos undrain site/city-b")
+
+	st = threeSites(1) // an override hides the lack of redundancy
+	drain(&st, 1)
+	st.Services[0].Names[0].Override = "service/s000"
+	alone := policy.AlarmStatus{Code: policy.AlarmRunsAlone, Cause: "x", DependsOn: []policy.SiteID{"city-b"}, Command: "pharos databases"}
+	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{alone}}), "→ pharos undrain site/city-b")
+}
+
+func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-a", "timeout")
+	cutOff(&st, "city-a")
+	answerWith(&st, 1)
+	own := NodeReport{Datasets: []policy.DatasetStatus{
+		{Dataset: "uploads", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"city-a": noon.Add(-time.Minute)}},
+		{Dataset: "invoices", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"city-a": noon.Add(-13 * time.Hour)}},
+	}}
+	wantOnScreen(t, screenOf(st, own), "uploads and invoices lack files written at city-a after 2026-12-16 23:00:00 UTC.")
+}
+
+func TestRunHidesOnlyTheWarningsThatItCauses(t *testing.T) {
+	began := noon.Add(-time.Minute)
+	for name, tc := range map[string]struct {
+		since          time.Time
+		fenced, hidden bool
+	}{
+		"older":            {began.Add(-time.Second), true, false},
+		"before the fence": {noon, false, false},
+		"after the fence":  {noon, true, true},
+	} {
+		backup := policy.AlarmStatus{Code: policy.AlarmCopyFailing, Cause: "x", Shared: true, Database: "orders", Since: tc.since}
+		backup.Title = "the backup fails"
+		run := ActiveRun{ID: "p-1", Databases: []string{"orders"}, To: "remote", Started: began, Fenced: tc.fenced}
+		screen := screenOf(threeSites(1), NodeReport{Faults: []policy.AlarmStatus{backup}, Runs: []ActiveRun{run}})
+		if strings.Contains(screen, "The backup fails") == tc.hidden {
+			t.Errorf("%s: found\n%s", name, screen)
+		}
+	}
+}
+
+func TestCardOfARunHasAllReasonsAndTheRemedy(t *testing.T) {
+	run := ActiveRun{ID: "p-1", Title: "Restore", Step: "step 3", To: "remote", Problems: []words.Message{
+		{Text: "uploads: the restore fails", Error: "open /srv: permission denied"},
+		{Text: "invoices: node app-r is unreachable", Remedy: "start that node"},
+	}}
+	const reasons = "uploads: the restore fails; invoices: node app-r is unreachable."
+	if diff := cmp.Diff([]string{reasons, "Start that node."}, New(threeSites(1), []NodeReport{{Runs: []ActiveRun{run}}}).Cards[0].Lines); diff != "" {
+		t.Errorf("the lines (-want +found):\n%s", diff)
+	}
+	run.Paused = true
+	wantOnScreen(t, screenOf(threeSites(1), NodeReport{Runs: []ActiveRun{run}}), reasons, "Start that node, then continue the run.", "→ pharos plan resume p-1", "!denied")
+}
+
+func TestEndedWarningHasNoCommand(t *testing.T) {
+	ended := policy.AlarmStatus{Code: policy.AlarmRPOMissed, Cause: "x", Ending: true, Command: "pharos databases"}
+	wantOnScreen(t, screenOf(threeSites(1), NodeReport{Faults: []policy.AlarmStatus{ended}}), "That has ended.", "!→")
+}
