@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"time"
@@ -26,7 +25,7 @@ func (a *app) startGroup(ctx context.Context, c *api.Client, f runFlags) error {
 		if err != nil {
 			return mayBeApplied(err)
 		}
-		return a.followGroup(ctx, c, g.ID)
+		return a.followGroup(ctx, c, g.ID, answering)
 	}
 	forecast, err := c.DryRunGroup(ctx, f.Request)
 	for i, one := range forecast.Plans {
@@ -78,10 +77,14 @@ type groupDisplay struct {
 }
 
 // followGroup prints the steps of all runs as they end, and asks for confirmations.
-func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
+func (a *app) followGroup(ctx context.Context, c *api.Client, id string, role attendance) error {
 	d := groupDisplay{app: a, client: c, answers: bufio.NewReader(os.Stdin), lines: newGroupLines(a.page()), attended: time.Now()}
+	var unconfirmed bool // at the last reading
 	for ; ; supervise.Sleep(ctx, 200*time.Millisecond) {
 		g, err := c.GroupRun(ctx, id)
+		if ctx.Err() != nil && role == answering && unconfirmed {
+			return a.declineGroup(ctx, c, id)
+		}
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe runs continue. To follow them: pharos plan status %s --watch", id)
 			return ctx.Err()
@@ -89,10 +92,17 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string) error {
 		if err != nil {
 			return err
 		}
+		unconfirmed = slices.ContainsFunc(g.Runs, willAsk)
 		if a.output != "json" {
 			d.lines.update(g, time.Now())
 		}
-		if err := d.attend(ctx, g); err != nil {
+		if len(g.Questions()) > 0 && role == watching {
+			a.errPage().linef("%s", listQuestion(g.Consequences(), g.Questions().Statements()))
+			return stillWaits(id)
+		}
+		if err := d.attend(ctx, g); errors.Is(err, errNoAnswer) {
+			return a.declineGroup(ctx, c, id)
+		} else if err != nil {
 			return err
 		}
 		if len(g.Questions()) == 0 && g.Settled {
@@ -138,7 +148,7 @@ func (d *groupDisplay) confirm(ctx context.Context, g plan.GroupRun) error {
 		command = plan.GroupCommand{Action: "abort", Questions: asked, Reason: "not confirmed"}
 	}
 	g, err = changeGroup(ctx, d.client, g, command)
-	if refused, is := errors.AsType[*api.Error](err); is && refused.Status == http.StatusConflict {
+	if isConflict(err) {
 		d.errPage().linef("Not accepted: %v.", err)
 		return nil // a question has changed: the caller asks again
 	}
@@ -147,6 +157,32 @@ func (d *groupDisplay) confirm(ctx context.Context, g plan.GroupRun) error {
 	}
 	err = d.printResult(g, func(p *page) { p.linef("%s: pharos plan resume %s", least.ApprovalText(), g.ID) })
 	return errors.Join(err, printedError{exitFailed})
+}
+
+// declineGroup is decline for the runs of a group.
+func (a *app) declineGroup(ctx context.Context, c *api.Client, id string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
+	defer cancel()
+	keepsWaiting := func(r plan.Run) bool {
+		return r.Question != nil && (len(r.Approvals) > 0 || r.State == plan.RollingBack)
+	}
+	for {
+		g, err := c.GroupRun(ctx, id)
+		abort := plan.GroupCommand{Action: "abort", Questions: g.Questions(), Reason: "not confirmed"}
+		switch {
+		case err != nil:
+			return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
+		case len(abort.Questions) == 0 && !slices.ContainsFunc(g.Runs, willAsk):
+			return a.followGroup(ctx, c, id, watching)
+		case slices.ContainsFunc(g.Runs, keepsWaiting):
+			return stillWaits(id)
+		case len(abort.Questions) > 0:
+			if _, err := changeGroup(ctx, c, g, abort); err != nil && !isConflict(err) {
+				return err
+			}
+		}
+		supervise.Sleep(ctx, 100*time.Millisecond)
+	}
 }
 
 // changeGroup sends a command, and returns the runs when their owners have read it. It does not wait for an owner that is
@@ -199,7 +235,7 @@ func (a *app) resumeGroup(ctx context.Context, c *api.Client, g plan.GroupRun, s
 			return err
 		}
 	}
-	return a.followGroup(ctx, c, g.ID)
+	return a.followGroup(ctx, c, g.ID, answering)
 }
 
 // abortGroup rolls back the runs of a group that have not begun their promotion.
@@ -207,7 +243,7 @@ func (a *app) abortGroup(ctx context.Context, c *api.Client, g plan.GroupRun, re
 	if _, err := changeGroup(ctx, c, g, plan.GroupCommand{Action: "abort", Reason: reason}); err != nil {
 		return err
 	}
-	err := a.followGroup(ctx, c, g.ID)
+	err := a.followGroup(ctx, c, g.ID, answering)
 	if g, found := c.GroupRun(ctx, g.ID); found == nil && (g.State == plan.RolledBack || g.State == plan.Rejected) {
 		if a.output != "json" {
 			a.page().linef("The %s was rolled back: %s did not move.", g.Kind, words.Count(g.Size(), "plan"))

@@ -6,14 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
@@ -54,7 +52,7 @@ with approvals, the run starts when enough operators have confirmed it with
 ` + longRun
 
 const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
-only the display. Needs the role approve.
+only the display, but at a question it means no. Needs the role approve.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
 1 failed, rejected, rolled back or not approved yet · 2 usage error · 3 moved,
@@ -152,7 +150,7 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 		if err != nil {
 			return mayBeApplied(err)
 		}
-		return a.followRun(ctx, c, run.ID)
+		return a.followRun(ctx, c, run.ID, answering)
 	})
 }
 
@@ -163,8 +161,16 @@ const usualWait = 25 * time.Second
 // reviewTimeout is enough for the takeover of a requested run, and its dry run.
 const reviewTimeout = time.Minute
 
+// attendance says whether a command answers the questions of a run.
+type attendance bool
+
+const (
+	answering attendance = true
+	watching  attendance = false // it ends at a question, because its Ctrl-C must not abort the run of another operator
+)
+
 // followRun prints the steps of a run as they end, and asks for confirmations.
-func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
+func (a *app) followRun(ctx context.Context, c *api.Client, id string, role attendance) error {
 	p := a.page()
 	var shown []plan.StepRecord
 	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
@@ -172,8 +178,12 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 	var evidence string           // of that wait too
 	attended := time.Now()        // the run has last waited for anything but its owner
 	answers := bufio.NewReader(os.Stdin)
+	var unconfirmed bool // at the last reading
 	for {
 		run, err := findRun(ctx, c, id)
+		if ctx.Err() != nil && role == answering && unconfirmed {
+			return a.decline(ctx, c, id)
+		}
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe run continues. To follow it: pharos plan status %s --watch", id)
 			return ctx.Err()
@@ -181,6 +191,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		if err != nil {
 			return err
 		}
+		unconfirmed = willAsk(run)
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
 			s := run.Waiting(time.Now())
@@ -202,9 +213,14 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string) error {
 		case run.AwaitsOwner() && time.Since(attended) > reviewTimeout:
 			return fmt.Errorf("node %s does not continue run %s: see pharos status, or run pharos plan resume %[2]s there", run.Owner, id)
 		case run.AwaitsOwner():
+		case run.Question != nil && role == watching:
+			a.errPage().linef("%s", questionText(*run.Question))
+			return stillWaits(id)
 		case run.Question != nil:
 			p.asked = run.Question.Consequences()
-			if err := a.confirm(ctx, c, run, answers); err != nil {
+			if err := a.confirm(ctx, c, run, answers); errors.Is(err, errNoAnswer) {
+				return a.decline(ctx, c, id)
+			} else if err != nil {
 				return err
 			}
 			attended = time.Now()
@@ -275,98 +291,6 @@ func incompleteSteps(run plan.Run) string {
 	return strings.Join(list, "; ")
 }
 
-// confirm shows the question of a run, and sends the answer to it.
-func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers *bufio.Reader) error {
-	a.errPage().linef("%s", questionText(*run.Question))
-	if run.State == plan.Requested && run.Problem != "" {
-		a.errPage().linef("Obstacle: %s", run.Problem)
-	}
-	if text := run.ApprovalText(); text != "" {
-		a.errPage().linef("%s.", text)
-	}
-	yes, err := a.ask(ctx, answers, run.ID, run.Question.Terms != nil)
-	if err != nil {
-		return err
-	}
-	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question, SkipApprovals: a.decidesAlone && run.Question.Terms != nil}
-	if !yes {
-		command = plan.Command{Run: run.ID, Action: "abort", Question: run.Question, Reason: "not confirmed"}
-	}
-	send := a.command
-	if command.Action == "confirm" && run.Question.Terms != nil {
-		send = a.approve
-	}
-	var refused *api.Error
-	if err = send(ctx, c, run, command); errors.As(err, &refused) && refused.Status == http.StatusConflict {
-		return nil // the question has changed: the caller asks again
-	}
-	return err
-}
-
-// ask reads the answer to the question of a run. With strict, only no means no: a slip must not discard the approvals of others.
-func (a *app) ask(ctx context.Context, answers *bufio.Reader, id string, strict bool) (yes bool, err error) {
-	a.errPage().prompt("Confirm (yes/no)? ")
-	answer, err := readLine(ctx, answers)
-	if !term.IsTerminal(int(os.Stdin.Fd())) {
-		a.errPage().linef("") // a terminal shows the line break of the answer
-	}
-	if err != nil {
-		return false, fmt.Errorf("run %s waits for the confirmation: pharos plan resume %[1]s", id)
-	}
-	if answer = strings.TrimSpace(answer); strict && answer != "yes" && answer != "no" {
-		return false, fmt.Errorf("found %q, expected yes or no. The run still waits: pharos plan resume %s", answer, id)
-	}
-	return answer == "yes", nil
-}
-
-// approve sends an approval. If the run needs more, it says so and returns an error.
-func (a *app) approve(ctx context.Context, c *api.Client, run plan.Run, command plan.Command) error {
-	if err := c.CommandPlan(ctx, command); err != nil {
-		return err
-	}
-	run, err := findRun(ctx, c, run.ID)
-	if err != nil || run.MissingApprovals() == 0 || len(run.Approvals) == 0 { // without approvals, the question has changed
-		return err
-	}
-	err = a.printResult(run, func(p *page) { p.linef("%s: pharos plan resume %s", run.ApprovalText(), run.ID) })
-	return errors.Join(err, printedError{exitFailed})
-}
-
-// readLine returns the next line, or an error if ctx ends first, as after Ctrl-C.
-func readLine(ctx context.Context, from *bufio.Reader) (string, error) {
-	type result struct {
-		line string
-		err  error
-	}
-	read := make(chan result, 1)
-	go func() {
-		line, err := from.ReadString('\n')
-		read <- result{line, err}
-	}()
-	select {
-	case r := <-read:
-		return r.line, r.err
-	case <-ctx.Done():
-		return "", ctx.Err()
-	}
-}
-
-func questionText(q plan.Question) safeText { return listQuestion(q.Consequences(), q.Statements) }
-
-func listQuestion(consequences []string, statements []plan.Statement) safeText {
-	var b strings.Builder
-	for _, e := range consequences {
-		fmt.Fprintf(&b, "%s\n", oneLine(e))
-	}
-	if len(statements) > 0 {
-		b.WriteString("Pharos cannot check the following. Confirm it by phone or on site:\n")
-	}
-	for i, s := range statements {
-		fmt.Fprintf(&b, "  %d. %s\n", i+1, oneLine(s.String()))
-	}
-	return safeText(strings.TrimSuffix(b.String(), "\n"))
-}
-
 func (a *app) planListCmd() *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List all plans and their last runs",
@@ -387,7 +311,7 @@ func (a *app) planStatusCmd() *cobra.Command {
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
 			if g, is := selectGroup(ctx, c, args, lastRun); is && watch {
-				return a.followGroup(ctx, c, g.ID)
+				return a.followGroup(ctx, c, g.ID, watching)
 			} else if is {
 				return show(a, (*page).group)(g, nil)
 			}
@@ -396,12 +320,12 @@ func (a *app) planStatusCmd() *cobra.Command {
 				return a.followDrill(ctx, c, run.ID, false)
 			}
 			if watch && err == nil {
-				return a.followRun(ctx, c, run.ID)
+				return a.followRun(ctx, c, run.ID, watching)
 			}
 			return show(a, (*page).run)(run, err)
 		}),
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "follow the run until it ends or pauses")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "follow the run until it ends, pauses or asks")
 	return cmd
 }
 
@@ -502,7 +426,7 @@ If no node at the new site can continue the run, the node of this command does.`
 					return err
 				}
 			}
-			return a.followRun(ctx, c, run.ID)
+			return a.followRun(ctx, c, run.ID, answering)
 		}),
 	}
 	cmd.Flags().BoolVar(&skip, "skip", false, "continue although the condition is not met")
@@ -541,7 +465,7 @@ asks whether to end the run without the copies that are still missing.`,
 			if err := a.command(ctx, c, run, abort); err != nil {
 				return err
 			}
-			err = a.followRun(ctx, c, run.ID)
+			err = a.followRun(ctx, c, run.ID, answering)
 			if run, found := findRun(ctx, c, run.ID); found == nil && run.State == plan.RolledBack {
 				return a.printResult(run, func(p *page) {
 					p.linef("The %s was rolled back: %s did not move.", run.Verb(), run.Objects())
@@ -557,11 +481,10 @@ asks whether to end the run without the copies that are still missing.`,
 // confirmAbort returns an error unless an abort is a rollback, or the operator gives up the copies.
 // A run can reach its last step while the operator pastes the command for a rollback.
 func (a *app) confirmAbort(ctx context.Context, run plan.Run, answers *bufio.Reader) error {
-	if run.Step != plan.StepProtect || run.State.Final() {
+	if run.AbortCaution() == nil {
 		return nil
 	}
-	a.errPage().linef("%s %s has moved %s to %s, and can't be rolled back.", run.Verb(), run.ID, run.Objects(), run.To)
-	a.errPage().linef("An abort ends it without the missing copies: data without a copy is lost if %s fails.", run.To)
+	a.errPage().lines(run.AbortCaution())
 	if yes, _ := a.ask(ctx, answers, run.ID, false); !yes { // no answer means no
 		return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", run.ID)
 	}
