@@ -84,6 +84,10 @@ func TestBackups(t *testing.T) {
 	b.shows("#points tbody tr", "suspect")
 	b.fits("dataset")
 	good := b.text("#points tbody tr:nth-child(2) td")
+	b.clickTimeline(".point:nth-last-of-type(2)") // on the page of the dataset
+	if at := eval[string](b, "document.querySelector('#restore [name=at]').value"); at != strings.TrimSpace(good) {
+		t.Errorf("a click on the timeline has chosen %q, expected %q", at, good)
+	}
 	b.do(chromedp.Navigate(b.base + "/dry-run?dataset=documents&at=latest"))
 	b.shows("#order", "the recovery point is suspect")
 	b.fits("restore-dry-run")
@@ -155,4 +159,13 @@ func (b *tab) fits(name string) {
 			b.t.Fatal(err)
 		}
 	}
+}
+
+// clickTimeline clicks on a timeline, just right of one of its parts.
+func (b *tab) clickTimeline(part string) {
+	b.t.Helper()
+	const place = "((r) => [r.left + 1, r.top + r.height / 2])(document.querySelector('.timeline %s path').getBoundingClientRect())"
+	eval[bool](b, "document.querySelector('.timeline').scrollIntoView({block: 'center'}), true")
+	at := eval[[]float64](b, place, part)
+	b.do(chromedp.MouseClickXY(at[0], at[1]))
 }

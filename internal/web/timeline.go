@@ -86,6 +86,7 @@ const columns = 200
 
 // timelineData shows a listing from a time until its read. Positions are in percent.
 type timelineData struct {
+	From, To       int64 // Unix time in milliseconds
 	Axis           []string
 	Bars, Marks    []shapeData
 	Sizes, Largest string // the path of the chart of sizes, and its top; "" without recovery points in the period
@@ -94,6 +95,8 @@ type timelineData struct {
 type shapeData struct {
 	Class, Title string
 	X, Width     float64
+	From, To     int64  // of a bar, like those of the timeline
+	At           string // of a mark: the time that restores its recovery point
 }
 
 // timeline returns the timeline of a listing with recovery points. It covers a period until the read, or all points if that is 0.
@@ -105,11 +108,14 @@ func (l listing) timeline(gaps []replication.Range, period time.Duration) *timel
 	label := func(t time.Time) string { return t.UTC().Format(time.DateTime) }
 	column := func(t time.Time) int { return int(min(max(columns*float64(t.Sub(from))/float64(period), 0), columns)) }
 	percent := func(column int) float64 { return float64(100*column) / columns }
-	t := &timelineData{Axis: []string{label(from), label(from.Add(period / 2)), label(l.read) + " UTC"}}
+	t := &timelineData{From: from.UnixMilli(), To: l.read.UnixMilli(), Axis: []string{label(from), label(from.Add(period / 2)), label(l.read) + " UTC"}}
 	bars := func(class, title string, all ...replication.Range) {
 		for _, r := range all {
 			x := min(column(r.From), columns-1) // even the shortest gap is visible
-			bar := shapeData{class, title + " from " + rangeText(r), percent(x), percent(max(1, column(r.To)-x))}
+			bar := shapeData{
+				Class: class, Title: title + " from " + rangeText(r),
+				X: percent(x), Width: percent(max(1, column(r.To)-x)), From: r.From.UnixMilli(), To: r.To.UnixMilli(),
+			}
 			if last := len(t.Bars) - 1; r.To.After(from) && (last < 0 || t.Bars[last].Class != class || t.Bars[last].X+t.Bars[last].Width < bar.X+bar.Width) {
 				t.Bars = append(t.Bars, bar)
 			}
@@ -132,7 +138,8 @@ func (l listing) timeline(gaps []replication.Range, period time.Duration) *timel
 	pen := "M"
 	for _, x := range slices.Sorted(maps.Keys(worst)) {
 		p := worst[x]
-		t.Marks = append(t.Marks, shapeData{Class: string(p.level), Title: recovery.FormatTime(p.shown) + " UTC, " + p.state, X: percent(x)})
+		at := recovery.FormatTime(p.shown)
+		t.Marks = append(t.Marks, shapeData{Class: string(p.level), Title: at + " UTC, " + p.state, X: percent(x), At: at})
 		t.Sizes += fmt.Sprintf("%s%g %.1fh0", pen, percent(x), chartHeight*(1-float64(sizes[x])/float64(max(1, largest))))
 		t.Largest, pen = words.Bytes(float64(largest)), "L"
 	}
