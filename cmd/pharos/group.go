@@ -83,7 +83,7 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string, role at
 	for ; ; supervise.Sleep(ctx, 200*time.Millisecond) {
 		g, err := c.GroupRun(ctx, id)
 		if ctx.Err() != nil && role == answering && unconfirmed {
-			return a.declineGroup(ctx, c, id)
+			return a.declineGroup(ctx, c, id, nil)
 		}
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe runs continue. To follow them: pharos plan status %s --watch", id)
@@ -92,7 +92,7 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string, role at
 		if err != nil {
 			return err
 		}
-		unconfirmed = slices.ContainsFunc(g.Runs, willAsk)
+		unconfirmed = groupUnanswered(g)
 		if a.output != "json" {
 			d.lines.update(g, time.Now())
 		}
@@ -101,7 +101,7 @@ func (a *app) followGroup(ctx context.Context, c *api.Client, id string, role at
 			return stillWaits(id)
 		}
 		if err := d.attend(ctx, g); errors.Is(err, errNoAnswer) {
-			return a.declineGroup(ctx, c, id)
+			return a.declineGroup(ctx, c, id, g.Questions())
 		} else if err != nil {
 			return err
 		}
@@ -160,29 +160,47 @@ func (d *groupDisplay) confirm(ctx context.Context, g plan.GroupRun) error {
 }
 
 // declineGroup is decline for the runs of a group.
-func (a *app) declineGroup(ctx context.Context, c *api.Client, id string) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
-	defer cancel()
+func (a *app) declineGroup(ctx context.Context, c *api.Client, id string, shown plan.Questions) error {
+	ctx, stop := a.afterInterrupt(ctx)
+	defer stop()
 	keepsWaiting := func(r plan.Run) bool {
 		return r.Question != nil && (len(r.Approvals) > 0 || r.State == plan.RollingBack)
 	}
-	for {
+	for ; ; supervise.Sleep(ctx, 100*time.Millisecond) {
 		g, err := c.GroupRun(ctx, id)
-		abort := plan.GroupCommand{Action: "abort", Questions: g.Questions(), Reason: "not confirmed"}
+		if err != nil {
+			return mayStillWait(id, err)
+		}
+		abort := plan.GroupCommand{Action: "abort", Questions: shown, Reason: "not confirmed"}
+		first := groupUnanswered(g)
+		if first {
+			abort.Questions = g.Questions()
+		}
 		switch {
-		case err != nil:
-			return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
-		case len(abort.Questions) == 0 && !slices.ContainsFunc(g.Runs, willAsk):
-			return a.followGroup(ctx, c, id, watching)
+		case len(abort.Questions) == 0 && first:
+			continue
+		case g.Settled && len(g.Questions()) == 0:
+			return a.endGroup(g)
+		case len(abort.Questions) == 0, len(g.Questions()) == 0:
+			return runContinues(id)
 		case slices.ContainsFunc(g.Runs, keepsWaiting):
 			return stillWaits(id)
-		case len(abort.Questions) > 0:
-			if _, err := changeGroup(ctx, c, g, abort); err != nil && !isConflict(err) {
-				return err
-			}
 		}
-		supervise.Sleep(ctx, 100*time.Millisecond)
+		switch g, err = changeGroup(ctx, c, g, abort); {
+		case err == nil && !groupUnanswered(g): // otherwise, further runs are yet to ask
+			return a.followGroup(ctx, c, id, watching)
+		case err != nil && !isConflict(err):
+			return mayStillWait(id, err)
+		case err != nil && !first:
+			return stillWaits(id)
+		}
 	}
+}
+
+// groupUnanswered reports whether runs of a group need their first confirmation, and none has got it.
+func groupUnanswered(g plan.GroupRun) bool {
+	answered := func(r plan.Run) bool { return len(r.Confirmed)+len(r.Approvals) > 0 }
+	return slices.ContainsFunc(g.Runs, unanswered) && !slices.ContainsFunc(g.Runs, answered)
 }
 
 // changeGroup sends a command, and returns the runs when their owners have read it. It does not wait for an owner that is
@@ -219,7 +237,7 @@ func (a *app) endGroup(g plan.GroupRun) error {
 	case g.Count(func(r *plan.Run) bool { return !r.Moved.IsZero() }) > 0:
 		return &partialError{fmt.Sprintf("%s, and %d of them without a problem. Report: pharos plan report %s", g.Progress(), g.Count(works), g.ID)}
 	}
-	return fmt.Errorf("%s %s is %s: %s", g.Kind, g.ID, g.State, g.Progress())
+	return fmt.Errorf("%s %s is %s: %s", g.Verb(), g.ID, g.State, g.Progress())
 }
 
 // resumeGroup continues the paused runs of a group, and follows all.
@@ -246,7 +264,7 @@ func (a *app) abortGroup(ctx context.Context, c *api.Client, g plan.GroupRun, re
 	err := a.followGroup(ctx, c, g.ID, answering)
 	if g, found := c.GroupRun(ctx, g.ID); found == nil && (g.State == plan.RolledBack || g.State == plan.Rejected) {
 		if a.output != "json" {
-			a.page().linef("The %s was rolled back: %s did not move.", g.Kind, words.Count(g.Size(), "plan"))
+			a.page().linef("The %s was rolled back: %s did not move.", g.Verb(), words.Count(g.Size(), "plan"))
 		}
 		return nil
 	}

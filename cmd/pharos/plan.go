@@ -52,7 +52,8 @@ with approvals, the run starts when enough operators have confirmed it with
 ` + longRun
 
 const longRun = `The run is executed by a node with the role plan at the new site: Ctrl-C ends
-only the display, but at a question it means no. Needs the role approve.
+only the display, but until a failover or a restore is confirmed, it means no.
+Needs the role approve.
 
 Exit codes: 0 the services work at the new site; missing copies raise an alarm ·
 1 failed, rejected, rolled back or not approved yet · 2 usage error · 3 moved,
@@ -182,7 +183,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string, role atte
 	for {
 		run, err := findRun(ctx, c, id)
 		if ctx.Err() != nil && role == answering && unconfirmed {
-			return a.decline(ctx, c, id)
+			return a.decline(ctx, c, id, nil)
 		}
 		if ctx.Err() != nil {
 			a.errPage().linef("\nThe run continues. To follow it: pharos plan status %s --watch", id)
@@ -191,7 +192,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string, role atte
 		if err != nil {
 			return err
 		}
-		unconfirmed = willAsk(run)
+		unconfirmed = unanswered(run)
 		if a.output != "json" {
 			shown = p.newSteps(run, shown)
 			s := run.Waiting(time.Now())
@@ -219,7 +220,7 @@ func (a *app) followRun(ctx context.Context, c *api.Client, id string, role atte
 		case run.Question != nil:
 			p.asked = run.Question.Consequences()
 			if err := a.confirm(ctx, c, run, answers); errors.Is(err, errNoAnswer) {
-				return a.decline(ctx, c, id)
+				return a.decline(ctx, c, id, run.Question)
 			} else if err != nil {
 				return err
 			}

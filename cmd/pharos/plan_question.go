@@ -45,33 +45,68 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 // errNoAnswer is the error of a question that Ctrl-C or the end of the input has ended.
 var errNoAnswer = errors.New("no answer")
 
-// decline answers no after errNoAnswer, and prints the end of the run. A run that is still checking gets
-// the answer as soon as it asks.
-func (a *app) decline(ctx context.Context, c *api.Client, id string) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
-	defer cancel()
+// decline answers no after errNoAnswer, and prints the end of the run. shown is the question that the operator has
+// left, or nil. A run that is still checking gets the answer as soon as it asks its first question.
+func (a *app) decline(ctx context.Context, c *api.Client, id string, shown *plan.Question) error {
+	ctx, stop := a.afterInterrupt(ctx)
+	defer stop()
 	for {
 		run, err := findRun(ctx, c, id)
-		abort := plan.Command{Run: id, Action: "abort", Question: run.Question, Reason: "not confirmed"}
+		if err != nil {
+			return mayStillWait(id, err)
+		}
+		abort := plan.Command{Run: id, Action: "abort", Question: shown, Reason: "not confirmed"}
+		if unanswered(run) { // its first question can change with each check
+			abort.Question = run.Question
+		}
 		switch {
-		case err != nil:
-			return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
-		case run.Question == nil && !willAsk(run):
-			return a.followRun(ctx, c, id, watching)
+		case abort.Question == nil && unanswered(run):
+			supervise.Sleep(ctx, 100*time.Millisecond)
+			continue
+		case abort.Question == nil, run.Question == nil: // another operator has answered
+			return a.leaveRun(run)
 		case len(run.Approvals) > 0, run.State == plan.RollingBack: // a no would discard approvals, and can't end a rollback
 			return stillWaits(id)
-		case run.Question != nil:
-			if err := a.command(ctx, c, run, abort); err != nil && !isConflict(err) {
-				return err
-			}
 		}
-		supervise.Sleep(ctx, 100*time.Millisecond)
+		switch err := a.command(ctx, c, run, abort); {
+		case err == nil:
+			return a.followRun(ctx, c, id, watching)
+		case !isConflict(err):
+			return mayStillWait(id, err)
+		case !unanswered(run): // the run asks another question by now
+			return stillWaits(id)
+		}
 	}
 }
 
-// willAsk reports whether a run has not reached the question that it must ask before it changes anything.
-func willAsk(r plan.Run) bool {
-	return r.State == plan.Running && r.Step == plan.StepCheck && !r.Planned() && len(r.Confirmed) == 0
+// afterInterrupt returns a context for the answer no. It outlasts the first Ctrl-C, but not a second one.
+func (a *app) afterInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
+	a.errPage().linef("No answer means no.")
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
+	return ctx, func() { stop(); cancel() }
+}
+
+// leaveRun returns the result of a run that has ended, or the error of a command that no longer follows it.
+func (a *app) leaveRun(run plan.Run) error {
+	if run.State.Final() {
+		return a.endRun(run)
+	}
+	return runContinues(run.ID)
+}
+
+func runContinues(id string) error {
+	return fmt.Errorf("run %s needs no answer by now. To follow it: pharos plan status %[1]s --watch", id)
+}
+
+func mayStillWait(id string, err error) error {
+	return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
+}
+
+// unanswered reports whether a run needs a first confirmation, and has neither that nor an approval.
+func unanswered(r plan.Run) bool {
+	asks := r.State == plan.Requested || r.State == plan.Running && r.Step == plan.StepCheck && !r.Planned()
+	return asks && len(r.Confirmed)+len(r.Approvals) == 0
 }
 
 func stillWaits(id string) error {

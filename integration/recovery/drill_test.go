@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -332,7 +333,10 @@ func TestDrillsThatEndEarly(t *testing.T) {
 
 	d.setStart("#!/bin/sh\nsleep 1000")
 	d.background("start")
-	_, _ = d.city.Run("failover", "rebuild", "--reason", "a fire") // it waits for its confirmation
+	failover := d.city.Command("failover", "rebuild", "--reason", "a fire")
+	_, err := failover.StdinPipe() // it stays open, so the run waits for its confirmation
+	d.must(cmp.Or(err, failover.Start()))
+	defer func() { _, _ = failover.Process.Kill(), failover.Wait() }()
 	ended := d.last(func(r drillRecord) bool { return r.State != "running" })
 	d.expect(0, "plan status "+ended.ID, "Canceled. Ended by failover rebuild-")
 	d.expect(0, "plan status -o json", `"kind": "failover"`, `"previous_drill": "`+ended.ID)
