@@ -49,7 +49,8 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 		if lasts && p.BFDError != "" { // also without a session: some routers require BFD first
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
-				Fault: policy.Fault{Title: "no BFD with " + peer, Reason: p.BFDError},
+				Fault:  policy.Fault{Title: "no BFD with " + peer, Reason: "this node can't use the port of BFD", Error: p.BFDError},
+				Remedy: "turn off the BFD of other programs on this host, or set bfd: off",
 			})
 		}
 		if p.RoutesReceived > maxReceived {

@@ -99,7 +99,7 @@ func TestBFDPortInUse(t *testing.T) {
 		t.Fatal("the port was taken")
 	}
 	alarms := Alarms(Status{Peers: []PeerStatus{{Up: true, BFD: "down", BFDError: err.Error()}}}, nil, Sites{}, time.Now())
-	if len(alarms) != 1 || !strings.Contains(alarms[0].Reason, "does not share UDP port 3784") {
+	if len(alarms) != 1 || !strings.Contains(alarms[0].Error, "does not share UDP port 3784") {
 		t.Errorf("found %+v", alarms)
 	}
 }

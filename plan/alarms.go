@@ -137,7 +137,8 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		}
 	case r.stuck(status.Now):
 		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
-		a.Error, a.Remedy = r.record(r.Step).Evidence, "repair the cause, or complete the move: "+r.withoutSource()
+		a.Reason, a.Error = "a step can't be undone", r.record(r.Step).Evidence
+		a.Remedy = "repair the cause, or complete the move: " + r.withoutSource()
 	case r.blocksWrites(status.Now):
 		a.Code, a.Fault = policy.AlarmRunBlocksWrites, r.fault(fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step))
 		a.Detail = r.optionsText()

@@ -71,7 +71,7 @@ func TestAlarms(t *testing.T) {
 		},
 		{
 			name: "rollback without the source", entries: []policy.Entry{run(func(r *Run) { r.State = RollingBack })},
-			text: "can't be rolled back: the primary of orders is unreachable", command: "pharos plan status p-1",
+			text: "can't be rolled back: a step can't be undone: the primary of orders is unreachable", command: "pharos plan status p-1",
 		},
 		{
 			name: "obstacle", check: Forecast{Request: Request{Kind: Switchover}, Obstacles: []words.Message{{Text: "orders at remote is unreachable"}}},

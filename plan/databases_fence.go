@@ -186,7 +186,7 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	var opened []string
 	for _, s := range r.sets {
 		if m, err := r.reopenSource(ctx, s, all.primaries[s.Name]); err != nil {
-			reasons = append(reasons, words.Failure("", err))
+			reasons = append(reasons, words.Failure("the source of "+s.Name+" can't be opened", err))
 		} else if m != nil {
 			opened = append(opened, m.String())
 		}

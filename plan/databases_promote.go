@@ -38,7 +38,9 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		position, reason := r.behind(s)
 		arrived := reason.IsZero()
 		if source, err := s.source(); err == nil && source.reverted && r.run.Planned() && !arrived {
-			return Condition{Text: reason.String(), futile: true}
+			c := failing(reason, "")
+			c.futile = true
+			return c
 		}
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
 		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (arrived || r.catchUps[s.Name].fed()) {

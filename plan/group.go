@@ -173,11 +173,11 @@ func (g GroupForecast) Starts() bool {
 func (g GroupForecast) Verdict() string {
 	switch moving := words.Count(len(g.Moving()), "plan"); {
 	case len(g.Obstacles()) == 0:
-		return fmt.Sprintf("No obstacles. The %s would move %s.", g.Kind, moving)
+		return fmt.Sprintf("No obstacles. The %s would move %s.", g.Verb(), moving)
 	case g.Starts():
-		return fmt.Sprintf("The %s would move %s, and leave out those with obstacles. Plans after these would wait.", g.Kind, moving)
+		return fmt.Sprintf("The %s would move %s, and leave out those with obstacles. Plans after these would wait.", g.Verb(), moving)
 	}
-	return fmt.Sprintf("The %s would move no plan.", g.Kind)
+	return fmt.Sprintf("The %s would move no plan.", g.Verb())
 }
 
 // Questions returns the questions of the plans that have no obstacle.

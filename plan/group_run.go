@@ -273,7 +273,7 @@ func (g GroupRun) Commands(c GroupCommand) (list []Command, err error) {
 func (g GroupRun) alarm() (policy.AlarmStatus, bool) {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmRunWaiting, Severity: policy.Warning, Cause: "plan/run/" + g.ID, Shared: true, Since: g.Started,
-		Fault:   policy.Fault{Title: fmt.Sprintf("%s %s waits for a confirmation", g.Kind, g.ID)},
+		Fault:   policy.Fault{Title: fmt.Sprintf("%s %s waits for a confirmation", g.Verb(), g.ID)},
 		Command: "pharos plan resume " + g.ID,
 	}
 	if r := g.LeastApproved(); r.MissingApprovals() > 0 {

@@ -141,7 +141,7 @@ func (r *databases) assessHold(ctx context.Context, s replicaSet, all records, a
 		return
 	}
 	if err := r.cluster.Members.RefreshHold(ctx, s.Name); errors.Is(err, replicaset.ErrNoMajority) {
-		a.obstacles = append(a.obstacles, words.Failure("", err).Until("start the nodes with the role plan, see pharos cluster status"))
+		a.obstacles = append(a.obstacles, words.NewObstacle(err.Error(), "start the nodes with the role plan, see pharos cluster status"))
 	}
 	if holder := r.unknownHolder(s, all); holder != "" {
 		a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("the unknown run %s holds %s", holder, s.Name), "see pharos databases"))

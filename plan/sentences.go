@@ -17,6 +17,23 @@ func (r *Run) Verb() string { return verb(r.Request, r.From, r.To) }
 // Verb is like Run.Verb.
 func (f Forecast) Verb() string { return verb(f.Request, f.From, f.To) }
 
+// Verb is like Run.Verb. A group is a restore only if all its runs are.
+func (g GroupRun) Verb() string {
+	return commonVerb(g.Request, words.Each(g.Runs, func(r Run) string { return r.Verb() }))
+}
+
+// Verb is like GroupRun.Verb.
+func (g GroupForecast) Verb() string {
+	return commonVerb(g.Request, words.Each(g.Plans, Forecast.Verb))
+}
+
+func commonVerb(q Request, verbs []string) string {
+	if verbs = words.Unique(verbs); len(verbs) == 1 && verbs[0] != "" {
+		return verbs[0]
+	}
+	return q.Verb()
+}
+
 func verb(q Request, from []policy.SiteID, to policy.SiteID) string {
 	if slices.Contains(from, to) {
 		return "restore"

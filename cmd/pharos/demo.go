@@ -29,9 +29,9 @@ there, and the commands below wait for their effect. A cut link stops no copies
 of files. shopdb is backed up to the site remote: try 'pharos backup list',
 'pharos drill to-remote', and 'pharos restore' after drop-table.
 
-Use the other commands with --data-dir, and with --node for a node other than
-edge-a. A node that dies is restarted. Ctrl-C ends the demo; the next one
-continues with the same configuration and state.`,
+Use the other commands with --data-dir, and with --node for another node than
+the first that runs. A node that dies is restarted. Ctrl-C ends the demo; the
+next one continues with the same configuration and state.`,
 		Example: `  pharos demo
   dig @127.0.0.1 -p 5300 www.shop.example +short
   pharos demo fail city-a        # the load balancer answers 503; undo: repair

@@ -13,7 +13,7 @@ import (
 
 // groupForecast prints the result of the dry run of a group.
 func (p *page) groupForecast(g plan.GroupForecast) {
-	p.linef("%s of group %s: %s", words.Capital(string(g.Kind)), g.Plan, words.Count(len(g.Plans), "plan"))
+	p.linef("%s of group %s: %s", words.Capital(g.Verb()), g.Plan, words.Count(len(g.Plans), "plan"))
 	t := newTable("", "PLAN", "AFTER", "TO", "READY", "OUTAGE")
 	for _, f := range g.Plans {
 		ready, outage := cs(green, "yes"), f.Expectation()
@@ -146,7 +146,7 @@ func (p *page) group(g plan.GroupRun) {
 }
 
 func (p *page) groupHead(g plan.GroupRun) {
-	p.linef("%s %s of group %s %s: %s, %s", g.Kind, g.ID, g.Plan, g.Route(), p.paint(bold, string(g.State)), g.Progress())
+	p.linef("%s %s of group %s %s: %s, %s", g.Verb(), g.ID, g.Plan, g.Route(), p.paint(bold, string(g.State)), g.Progress())
 	p.linef("Started %s by %s: %s", localTime(g.Started, time.DateTime), g.Author, g.Reason)
 	if !g.Ended.IsZero() {
 		p.linef("Ended %s, after %s", localTime(g.Ended, time.DateTime), plan.OutageText(g.Ended.Sub(g.Started)))

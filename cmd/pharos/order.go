@@ -132,7 +132,9 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 		p.lines(words.Each(res.Preview.Switches, func(s policy.Switch) string { return fmt.Sprintf("Switched %s.", s) }))
 	}
 	p.preview(res.Preview.Names)
-	p.lines(summary.SideEffects(res.Preview, r.Clear))
+	if res.DryRun || !r.Clear { // otherwise, the result names the order that has ended
+		p.lines(summary.SideEffects(res.Preview, r.Clear))
+	}
 	for _, w := range words.Unique(res.Preview.Warnings) { // an order for several sites can repeat a warning
 		p.linef("%s %s", p.paint(yellow, "warning:"), w)
 	}

@@ -64,7 +64,7 @@ func (p *page) openRuns(runs []plan.Run, now time.Time) {
 	}
 	p.heading("PLANS")
 	for _, g := range plan.GroupRuns(runs) {
-		p.linef("  %s of group %s %s is %s: %d of %s not ended", g.Kind, g.Plan, g.Route(), g.State, len(g.Runs), words.Count(g.Size(), "run"))
+		p.linef("  %s of group %s %s is %s: %d of %s not ended", g.Verb(), g.Plan, g.Route(), g.State, len(g.Runs), words.Count(g.Size(), "run"))
 		p.linef("    by %s %s: %s", g.Author, ago(now, g.Started), g.Reason)
 		p.linef("    → pharos plan status %s", g.ID)
 	}

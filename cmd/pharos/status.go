@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,12 +71,13 @@ func (a *app) checkStatus(ctx context.Context) error {
 		return printedError{unknown}
 	}
 	level, title := s.Verdict.Level, s.Verdict.Title
-	if len(s.Problems) > 0 && !level.Above(s.Problems[0].Severity) {
+	inDoubt := slices.ContainsFunc(s.Services, summary.Service.Unknown) // the verdict says so
+	if len(s.Problems) > 0 && !level.Above(s.Problems[0].Severity) && !inDoubt {
 		level, title = s.Problems[0].Severity, s.Problems[0].Title
 	}
 	line(fmt.Sprintf("PHAROS %s: %s", strings.ToUpper(string(level)), title))
 	for _, p := range s.Problems {
-		line(fmt.Sprintf("%s: %s%s", p.Severity, p.Title, words.Prefix(" → ", p.Command)))
+		line(fmt.Sprintf("%s: %s%s", p.Severity, p.Title, words.Prefix(". ", p.Check)+words.Prefix(" → ", p.Command)))
 	}
 	return printedError{map[policy.Severity]int{policy.Warning: 1, policy.Critical: 2}[level]}
 }

@@ -277,7 +277,7 @@ var failures = []failure{
 			const reason = "primary " + lag.Reason(database.Unreachable)
 			return firstError(unknown(m["city-b"], reason, elapsed), unknown(m["remote"], reason, elapsed))
 		},
-		status: []string{"Database orders0: the primary in city-a is unknown (unreachable)", "Database stock0: the primary in city-a is unknown (unreachable)"},
+		status: []string{"Database orders0: the primary in city-a is unknown: unreachable", "Database stock0: the primary in city-a is unknown: unreachable"},
 	},
 	{
 		name: "replica promoted", site: "remote",

@@ -164,6 +164,27 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	return api.Status{Summary: summary.New(decision, reports), Decision: decision, Runs: runs, Reports: reports}, nil
 }
 
+// filesAt returns the copies of the files that a run of a plan would use at a site.
+func filesAt(site policy.SiteID, p plan.Plan, datasets []replication.Status) (list []summary.Copy) {
+	for i, d := range slices.Concat(p.Datasets, p.Restorable) {
+		c, copied := summary.Copy{Name: d.Name, Services: p.Services, Site: site}, false
+		for _, s := range datasets {
+			usable := i >= len(p.Datasets) || s.Target == d.StoreAt(string(site)) // a backup is read from any store
+			if s.Dataset != d.Name || !usable {
+				continue
+			}
+			copied = true
+			if s.CompleteTo.After(c.CompleteTo) {
+				c.CompleteTo = s.CompleteTo
+			}
+		}
+		if d.DatabaseName() == "" && (copied || site == p.To) { // another site can be the source, or have no store
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
 // copiesOf returns the copies of the data that services need.
 func copiesOf(databases []lag.Status, datasets []replication.Status, plans []plan.Plan) (list []summary.Copy) {
 	for _, d := range databases {
@@ -174,17 +195,11 @@ func copiesOf(databases []lag.Status, datasets []replication.Status, plans []pla
 		}
 	}
 	for _, p := range plans {
-		for i, d := range slices.Concat(p.Datasets, p.Restorable) {
-			c := summary.Copy{Name: d.Name, Services: p.Services, Site: p.To}
-			for _, s := range datasets {
-				usable := i >= len(p.Datasets) || s.Target == d.StoreAt(string(p.To)) // a backup is read from any store
-				if s.Dataset == d.Name && usable && s.CompleteTo.After(c.CompleteTo) {
-					c.CompleteTo = s.CompleteTo
-				}
-			}
-			if d.DatabaseName() == "" && !p.InPlace() {
-				list = append(list, c)
-			}
+		if p.InPlace() {
+			continue
+		}
+		for _, site := range append(slices.Clone(p.From), p.To) {
+			list = append(list, filesAt(site, p, datasets)...)
 		}
 	}
 	return list

@@ -227,7 +227,7 @@ func (h *History) addAlarm(p summary.Problem, since, now time.Time) {
 func (h *History) addResolved(cleared records, t *tracker) {
 	next := resolvedEvent{addedEvent: addedEvent{api.Event{Kind: api.EventResolved}, t.view.Now}}
 	for key, r := range cleared {
-		if s := t.sightings[key]; r.Code == policy.AlarmServiceDown && s.observed && t.services[r.Item] != nil {
+		if s := t.sightings[key]; r.Code == policy.AlarmServiceDown && s.observed && t.services[r.Item] != nil && !t.services[r.Item].Unknown() {
 			next.services, next.At, next.withQuorum = append(next.services, r.Item), s.last, next.withQuorum || s.withQuorum
 		}
 	}

@@ -135,7 +135,7 @@ func (c change) event(view summary.Summary) alert.Event {
 		if e.Alarm = p.Headline(); items != "" {
 			e.Alarm += " (" + items + ")"
 		}
-		e.Advice = strings.TrimSpace(p.Advice + words.Prefix(" ", sentences(c.failovers)) + " " + effectsText(p.Effects))
+		e.Advice = strings.TrimSpace(words.Clauses(" ", p.Advice, p.Check) + words.Prefix(" ", sentences(c.failovers)) + " " + effectsText(p.Effects))
 		e.Alarm += words.Prefix(". ", e.Advice)
 	case alert.Cleared:
 		r := slices.MaxFunc(slices.Collect(maps.Values(c.records)), func(a, b policy.Sent) int { return a.Since.Compare(b.Since) })

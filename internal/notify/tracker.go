@@ -159,7 +159,8 @@ func (t *tracker) unknown(r policy.Sent) bool {
 	}
 	if r.Code == policy.AlarmServiceDown {
 		s := t.services[r.Item]
-		return s != nil && (s.Level == policy.Critical || s.Unknown())
+		overridden := s != nil && s.Unchecked != "" // an operator has taken over, perhaps for days
+		return s != nil && (s.Level == policy.Critical || s.Unknown() && !overridden)
 	}
 	return r.Reporter != t.decision.Node && slices.ContainsFunc(t.decision.Members, func(m policy.MemberStatus) bool {
 		return m.Node == r.Reporter && !m.Reachable

@@ -30,8 +30,12 @@ func (v *view) group(all []Problem) (list []Problem) {
 	}
 	slices.SortStableFunc(causes, func(a, b *Problem) int { return cmp.Compare(depth(*a), depth(*b)) })
 	relations := map[*Problem]relation{}
-	for n, p := range causes {
-		p.Follows, relations[p] = v.causeOf(*p, causes[:n])
+	var candidates []*Problem
+	for _, p := range causes {
+		p.Follows, relations[p] = v.causeOf(*p, candidates)
+		if relations[p] != symptom {
+			candidates = append(candidates, p)
+		}
 		p.Provisional = p.Provisional && (p.Severity != policy.Critical || p.Code == policy.AlarmServiceDown)
 	}
 	effects := map[string][]Effect{} // by the cause of the problem

@@ -61,7 +61,11 @@ func (v *view) outageTitle() string {
 		}
 		return fmt.Sprintf("%d of %d services are %s", len(list), len(v.services), text)
 	}
-	return words.Clauses(", and ", state(down, "down"), state(unreachable, "unreachable from here"))
+	here := "down"
+	if gone, _ := v.unreachableSites(); len(gone) > 0 && !v.decides() { // the other sites may have failed over
+		here = "down at this site"
+	}
+	return words.Clauses(", and ", state(down, here), state(unreachable, "unreachable from here"))
 }
 
 // cutOffSites returns the sites without contact at which services may still work.
@@ -113,8 +117,7 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 	if len(s.down) > 1 && len(alike) < len(s.services) {
 		reason = shorten(alike) + ": " + reason
 	}
-	check := s.check(p)
-	c.Lines = fit(c, sentence{reason, check == ""}, sentence{risk, true}, sentence{advice, true}, sentence{check, true})
+	c.Lines = fit(c, sentence{reason, p.Check == ""}, sentence{risk, true}, sentence{advice, true}, sentence{p.Check, true})
 	return c
 }
 
@@ -163,9 +166,14 @@ func (s *screen) lossOfFailover(p Problem) string {
 	if p.next == nil || p.next.Kind != policy.KindActiveMetro || p.run != nil && !p.run.losesData() {
 		return ""
 	}
-	copies := s.copiesFor(s.down, p.next.Metro)
-	slices.SortStableFunc(copies, func(a, b Copy) int { return a.CompleteTo.Compare(b.CompleteTo) }) // the largest loss first
-	copies = slices.CompactFunc(copies, func(a, b Copy) bool { return a.Name == b.Name })            // of several plans
+	all := slices.DeleteFunc(s.copiesFor(s.down, p.next.Metro), func(c Copy) bool { return s.siteState(*s.site(c.Site)) == Unreachable })
+	slices.SortStableFunc(all, func(a, b Copy) int { return a.CompleteTo.Compare(b.CompleteTo) }) // the largest loss first
+	var copies []Copy
+	for _, c := range all {
+		if !slices.ContainsFunc(copies, func(o Copy) bool { return o.Name == c.Name }) { // of several plans or sites
+			copies = append(copies, c)
+		}
+	}
 	var parts []string
 	for _, c := range copies[:min(len(copies), maxAtRisk)] {
 		if c.CompleteTo.IsZero() {

@@ -72,7 +72,8 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 			failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), fmt.Sprintf("Its requirement %s fails.", words.And(parts)), since}
 		case Unreachable:
 			if all > 0 && down == all {
-				failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), "Neither its nodes nor its endpoints respond.", latest(since, s.UnreachableSince)}
+				state := either(slices.Contains(v.cutOffSites(), s.Site), "unreachable", "down") // it may still serve
+				failed[s.Site] = siteFailure{fmt.Sprintf("%s is %s", s.Site, state), "Neither its nodes nor its endpoints respond.", latest(since, s.UnreachableSince)}
 			}
 		default:
 			if all > 1 && down == all {
@@ -304,7 +305,7 @@ func (v *view) downServices() []Problem {
 	}
 	p.Provisional = !slices.ContainsFunc(down, func(s Service) bool { return !v.awaitsFailover(s) })
 	unanswered := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !s.unanswered })
-	p.Title, p.Advice = v.outageTitle(), v.noContact(v.cutOffSites())
+	p.Title, p.Advice, p.Check = v.outageTitle(), v.noContact(v.cutOffSites()), v.check()
 	if len(unanswered) > 0 {
 		v.adviseAnswers(&p, unanswered)
 	} else {

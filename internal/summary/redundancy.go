@@ -45,7 +45,7 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []
 		p.Title = p.Items[0].Name + " has no redundancy"
 	}
 	p.Command = explain(affected)
-	away := slices.DeleteFunc(slices.Clone(affected), func(s Service) bool { return len(v.productionCells(s, s.Metro)) > 0 })
+	away := slices.DeleteFunc(slices.Clone(affected), func(s Service) bool { return !v.isAway(s) })
 	switch metro := v.repairedMetro(away); {
 	case metro != "":
 		v.adviseFailback(&p, away, metro, faults)
@@ -54,6 +54,9 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []
 	}
 	return []Problem{p}
 }
+
+// isAway reports whether the active metro of a service has none of its production sites.
+func (v *view) isAway(s Service) bool { return len(v.productionCells(s, s.Metro)) == 0 }
 
 // productionCells returns the endpoints of a service at the production sites of a metro.
 func (v *view) productionCells(s Service, metro policy.MetroID) []Cell {
@@ -81,11 +84,16 @@ func (v *view) repairedMetro(away []Service) policy.MetroID {
 	return ""
 }
 
-// adviseFailback sets the next step on the way back to a repaired metro: the end of its drains, the wait
+// adviseFailback sets the next step on the way back to a repaired metro: the end of overrides and drains, the wait
 // for its data, or the failback.
 func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, faults []Problem) {
 	repaired := fmt.Sprintf("The production sites in %s work again", metro)
 	for _, s := range away {
+		if s.override != "" {
+			p.Advice = fmt.Sprintf("%s, but %s is overridden. End the override, then fail back.", repaired, s.Service)
+			p.next = &policy.Order{Kind: policy.KindOverride, Key: s.override, Clear: true}
+			return
+		}
 		for _, c := range v.productionCells(s, metro) {
 			if c.drain != nil {
 				p.Advice = fmt.Sprintf("%s, but %s is drained by %s. End the drain, then fail back.", repaired, c.Site, c.drain.Author)

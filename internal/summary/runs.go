@@ -68,7 +68,7 @@ func (s *screen) runCard(r ActiveRun) Card {
 		state = "No node at its target can continue it. The command continues it on this node."
 	case r.Paused:
 		c.Title, c.Command = r.Title+" is paused in "+r.Step, resume
-		state = fmt.Sprintf("%s, then continue the run.", words.Capital(cmp.Or(remedy, "repair that")))
+		state = words.Sentence(cmp.Or(remedy, "repair that")) + " The command continues the run, or shows how to undo it."
 	case remedy != "": // it matters more than the progress
 		state = words.Sentence(remedy)
 	default:
@@ -128,3 +128,7 @@ func (s *screen) runEffect(c *Card, r ActiveRun, covered []Problem) string {
 	c.Level = policy.Critical
 	return fmt.Sprintf("It blocks the writes of %s.", shorten(blocked))
 }
+
+// runCommand returns the command for the problems that the card of a run stands for. The card itself has none
+// while it shows a remedy.
+func (c Card) runCommand() string { return cmp.Or(c.Command, "pharos plan status "+c.Run) }

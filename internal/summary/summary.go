@@ -60,6 +60,7 @@ type Problem struct {
 	Cause    string           `json:"cause"` // the key of the alarm: the same on every node, as long as it lasts
 	policy.Fault
 	Advice  string `json:"advice,omitempty"` // consequences and next steps, in full sentences
+	Check   string `json:"check,omitempty"`  // to find out before the command is run
 	Command string `json:"command,omitempty"`
 	// Node is the node on which Command must be run; "" for any.
 	Node  policy.NodeID `json:"node,omitempty"`
@@ -348,7 +349,7 @@ func New(st policy.Status, reports []NodeReport) Summary {
 	s.Verdict = v.verdict(s)
 	s.Cards = v.cards(s)
 	if i := slices.IndexFunc(s.Cards, func(c Card) bool { return c.Run != "" && slices.Contains(c.Covers, s.Verdict.Cause) }); i >= 0 {
-		s.Verdict.Check, s.Verdict.Command = "", s.Cards[i].Command // an operator has decided
+		s.Verdict.Check, s.Verdict.Command = "", s.Cards[i].runCommand() // an operator has decided
 	}
 	s.deferToRuns()
 	return s
@@ -361,7 +362,7 @@ func (s *Summary) deferToRuns() {
 		for i := range s.Problems {
 			p := &s.Problems[i]
 			if c.Run != "" && p.run != nil && slices.Contains(c.Covers, p.Cause) {
-				p.Command, p.Advice = c.Command, c.Title+"."
+				p.Command, p.Advice, p.Check = c.runCommand(), c.Title+".", ""
 				p.run, p.next = nil, nil
 			}
 		}

@@ -73,7 +73,7 @@ func TestServiceWithContactIsDown(t *testing.T) {
 	fail(&st, "city-a", "503")
 	cutOff(&st, "city-b")
 	cutOff(&st, "remote")
-	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down\n", "fail in city-a: 503")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down at this site\n", "fail in city-a: 503", "Look at city-b and remote first")
 
 	st = atRemote(2)
 	st.Services[0].ActiveMetro, st.Services[0].Names[0].A = "city", []string{"10.1.0.0"}
@@ -110,6 +110,24 @@ func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
 	}
 }
 
+func TestOverrideToAReplicaIsNotUp(t *testing.T) {
+	st := threeSites(1)
+	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Sites: []policy.SiteID{"city-a"}}
+	answerWith(&st, 1)
+	st.Services[0].Names[0].Override = "service/s000"
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is overridden, not checked", "is answered with another member")
+}
+
+// A warning that a run omits has no card, so it can't stand for another warning.
+func TestOmittedWarningHidesNoOther(t *testing.T) {
+	alone := policy.AlarmStatus{Code: policy.AlarmRunsAlone, Cause: "alone", Shared: true, Database: "orders", Since: noon}
+	backup := policy.AlarmStatus{Code: policy.AlarmCopyFailing, Cause: "backup", Shared: true, Database: "orders", Since: noon}
+	backup.Title = "the backup fails"
+	moving := policy.DatabaseStatus{Database: "orders", Moving: noon.Add(-time.Second), Writes: policy.Writes{State: policy.Writable}}
+	own := NodeReport{Faults: []policy.AlarmStatus{alone, backup}, Databases: []policy.DatabaseStatus{moving}}
+	wantOnScreen(t, screenOf(threeSites(1), own), "The backup fails")
+}
+
 // An outage begins when customers are sent to the failed endpoint, by any order or by its end.
 func TestOutageCountsFromTheAnswer(t *testing.T) {
 	ordered := noon.Add(-4 * time.Second)
@@ -135,6 +153,8 @@ func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 
 	drain(&st, 1)
 	wantOnScreen(t, screenOf(st, NodeReport{}), "End the drain, then fail back.", "→ pharos undrain site/city-b")
+	st.Services[0].Names[0].Override = "service/s000"
+	wantOnScreen(t, screenOf(st, NodeReport{}), "End the override, then fail back.", "→ pharos override clear --service s000")
 
 	st = threeSites(1) // an override hides the lack of redundancy
 	drain(&st, 1)
@@ -185,7 +205,7 @@ func TestCardOfARunHasAllReasonsAndTheRemedy(t *testing.T) {
 		t.Errorf("the lines (-want +found):\n%s", diff)
 	}
 	run.Paused = true
-	wantOnScreen(t, screenOf(threeSites(1), NodeReport{Runs: []ActiveRun{run}}), reasons, "Start that node, then continue the run.", "→ pharos plan resume p-1", "!denied")
+	wantOnScreen(t, screenOf(threeSites(1), NodeReport{Runs: []ActiveRun{run}}), reasons, "Start that node. The command continues the run", "→ pharos plan resume p-1", "!denied")
 }
 
 func TestEndedWarningHasNoCommand(t *testing.T) {

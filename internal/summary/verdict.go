@@ -14,7 +14,7 @@ func (v *view) verdict(s Summary) Verdict {
 		p := s.Problems[i]
 		return Verdict{
 			Cause: p.Cause, Level: policy.Critical, Title: p.Title, Explanation: p.WithoutError().Explanation(), Error: p.Error,
-			Text: p.Advice, Check: v.check(p), Command: p.Command, Since: p.Since,
+			Text: p.Advice, Check: p.Check, Command: p.Command, Since: p.Since,
 		}
 	}
 	if blocked, found := v.blockedWrites(); found {
@@ -63,11 +63,16 @@ func (v *view) verdict(s Summary) Verdict {
 }
 
 // uncheckedOverride returns the verdict while no health check tells whether overrides work. That is no
-// problem, so nobody is notified: an operator has given the order. unknown are the other services of unknown health.
+// alarm: an operator has given the order. unknown are the other services of unknown health.
 func uncheckedOverride(list []Service, unknown []string) Verdict {
 	names, first := words.Each(list, func(s Service) string { return string(s.Service) }), list[0]
-	text := fmt.Sprintf("No health check covers %s.", shorten(first.Unlisted))
-	if len(first.Unlisted) == 0 {
+	var text string
+	switch {
+	case len(first.Unlisted) > 0:
+		text = fmt.Sprintf("No health check covers %s.", shorten(first.Unlisted))
+	case first.follows != nil:
+		text = fmt.Sprintf("%s %s, but is answered with another member.", first.Service, first.follows)
+	default:
 		text = fmt.Sprintf("%s is answered from another metro than its database, and no check covers its writes there.", first.Service)
 	}
 	text += " Test it yourself, and end the override when it is no longer needed."
@@ -134,14 +139,13 @@ func (p Problem) movesTraffic() bool {
 	return p.next != nil && !p.next.Clear && (p.next.Kind == policy.KindActiveMetro || p.next.Kind == policy.KindOverride)
 }
 
-// check returns the question to settle first about sites that this node can't reach, or "".
-func (v *view) check(p Problem) string {
-	sites := v.cutOffSites()
-	if len(sites) == 0 && !v.decides() && p.movesTraffic() {
-		sites, _ = v.unreachableSites()
+// check returns the question to settle first about an outage while this node lacks contact with other sites, or "".
+func (v *view) check() string {
+	if sites := v.cutOffSites(); len(sites) > 0 {
+		return fmt.Sprintf("Look at %s first: if only the links failed, %s users.", words.And(sites), words.Plural(len(sites), "it still serves", "they still serve"))
 	}
-	if len(sites) == 0 || !v.isOutage(p) {
-		return ""
+	if sites, _ := v.unreachableSites(); len(sites) > 0 && !v.decides() {
+		return fmt.Sprintf("Look at %s first: if only the links failed, %s taken over.", words.And(sites), words.Plural(len(sites), "it may have", "they may have"))
 	}
-	return fmt.Sprintf("Look at %s first: if only the links failed, %s users.", words.And(sites), words.Plural(len(sites), "it still serves", "they still serve"))
+	return ""
 }

@@ -170,6 +170,9 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Warning, "overridden, not checked"
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
+		if s.Follows == nil && designed && !redundant && v.isAway(out) { // the override must not hide the failback
+			out.Level, out.bare = policy.Warning, true
+		}
 	case s.Follows != nil: // the alarms of the database report its redundancy
 		out.Note = s.Follows.String()
 	case designed && !redundant:
@@ -223,6 +226,8 @@ func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
 		switch i := slices.IndexFunc(endpoints, func(ep policy.EndpointStatus) bool { return slices.Contains(ep.Addresses, address) }); {
 		case i < 0:
 			s.Unchecked, s.Unlisted = n.Override, words.Unique(append(s.Unlisted, address))
+		case s.follows != nil && !slices.ContainsFunc(endpoints[i].Sites, s.hasRole): // its check ignores the role of the member
+			s.Unchecked = n.Override
 		case needsDatabase && !slices.ContainsFunc(endpoints[i].Sites, inMetro): // it may not reach the primary from there
 			s.Unchecked = n.Override
 		}

@@ -33,7 +33,7 @@ func (s *state) openGroups() []plan.GroupRun {
 // groupRun returns the card of the run of a group, with a row for each plan.
 func (s *state) groupRun(g plan.GroupRun) runData {
 	d := runData{
-		ID: g.ID, Mark: "order", Title: fmt.Sprintf("%s of group %s: %s, %s", g.Kind, g.Plan, g.State, g.Progress()), For: s.since(g.Started),
+		ID: g.ID, Mark: "order", Title: fmt.Sprintf("%s of group %s: %s, %s", g.Verb(), g.Plan, g.State, g.Progress()), For: s.since(g.Started),
 		By: g.Author, Reason: g.Reason, Next: s.groupStep(g), Group: true,
 		moved: g.Count(func(r *plan.Run) bool { return !r.State.Final() && r.Moved.IsZero() }) == 0,
 	}
@@ -82,7 +82,7 @@ func (s *state) groups(plans []planData) (list []planData) {
 			}
 		}
 		if g, found := plan.FindGroupRun(s.plans.Runs, name); found {
-			d.Last = fmt.Sprintf("last run: %s, %s, %s", g.Kind, g.State, s.clock(g.Started))
+			d.Last = fmt.Sprintf("last run: %s, %s, %s", g.Verb(), g.State, s.clock(g.Started))
 		}
 		if d.Goals = s.lastDrill(plan.Overview{Name: name}); s.role >= api.Operate {
 			d.DryRun = dryRunURL(name, s.nextKind(members[0]))
@@ -172,7 +172,7 @@ func (d *Dashboard) groupForm(ctx context.Context, f url.Values) (formData, erro
 	questions, err := json.Marshal(asked)
 	form.Title, form.Command, form.Reason, form.Digest = "Confirm "+g.ID, "pharos plan resume "+g.ID, g.Reason, string(questions)
 	form.Effect, form.Warn = cmp.Or(least.ApprovalText(), "The runs wait for this confirmation")+".", g.Consequences()
-	form.Intro, form.Confirm = intro(asked.Statements()), groupConfirmations(asked)
+	form.Intro, form.Confirm, form.Waits = intro(asked.Statements()), groupConfirmations(asked), true
 	return form, err
 }
 

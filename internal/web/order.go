@@ -146,6 +146,7 @@ type formData struct {
 	Digest         string   // "" if the order can't be given
 	Command        string
 	Danger         bool
+	Waits          bool // a run has asked, and keeps waiting if the form is closed
 	Review         bool // the operator must read the form first: Enter does nothing
 }
 

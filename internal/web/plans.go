@@ -33,7 +33,7 @@ type runData struct {
 
 type runStepData struct {
 	Mark, Step, Result, Text string
-	Error                    string // it is folded
+	Error, Evidence          string // they are folded
 }
 
 // stepMarks are the marks of the results of a step. A step without a result is in progress.
@@ -103,8 +103,11 @@ func runSteps(r plan.Run) (list []runStepData) {
 	for _, step := range r.Steps {
 		mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
 		row := runStepData{Mark: mark, Step: string(step.Step), Result: result, Text: cmp.Or(step.Evidence, stepGoals[step.Step])}
-		if step.Step == r.Step && step.Result == "" && r.Problem != "" {
+		switch {
+		case step.Step == r.Step && step.Result == "" && r.Problem != "":
 			row.Text, row.Error = cmp.Or(words.Briefs(r.Messages()), stepGoals[step.Step]), words.Errors(r.Messages())
+		case step.Result != "ok" && step.Result != "": // its evidence can have raw errors
+			row.Text, row.Evidence = stepGoals[step.Step]+": "+step.Result, step.Evidence
 		}
 		list = append(list, row)
 	}

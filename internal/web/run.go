@@ -355,7 +355,7 @@ func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, erro
 	question, err := json.Marshal(run.Question)
 	effect := cmp.Or(words.Clauses(" ", run.Prompt()...), "The run has started and waits for this confirmation.")
 	return formData{
-		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true,
+		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true, Waits: true,
 		Fields: []fieldData{{paramRun, id}}, Digest: string(question), Command: "pharos plan resume " + id,
 		Effect: effect, Warn: run.Question.Consequences(), Intro: intro(run.Question.Statements), Confirm: confirmations(*run.Question),
 	}, err
