@@ -119,7 +119,8 @@ func (o *operator) agrees(v judge.View, p summary.Problem) bool {
 			return s.State == summary.Unreachable && o.phone.hasPower(string(s.Site))
 		})
 	}
-	if strings.HasPrefix(p.Command, "pharos undrain ") && p.Severity != policy.Critical { // only the night knows when its work is done
+	endsOrder := strings.HasPrefix(p.Command, "pharos undrain ") || strings.HasPrefix(p.Command, "pharos override clear ")
+	if endsOrder && p.Severity != policy.Critical { // only the night knows when its work is done
 		return false
 	}
 	if isOrder && p.Code == policy.AlarmNoRedundancy { // a failback, once the data is up to date

@@ -179,6 +179,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 				p.Reporter = r.Node
 			}
 			v.adviseUndrain(&p)
+			v.adviseEndOfOrder(&p)
 			list = append(list, p)
 		}
 	}
@@ -193,6 +194,33 @@ func (v *view) adviseUndrain(p *Problem) {
 	if d := v.siteDrain(p.dependsOn[0]); d != nil && v.siteState(*v.site(p.dependsOn[0])) == SiteDrained {
 		p.Advice = fmt.Sprintf("%s is drained by %s. %s", p.dependsOn[0], d.Author, endDrain)
 		p.next = undrain(d)
+	}
+}
+
+// adviseEndOfOrder sets the next step for a plan whose run an override or a drain prevents.
+func (v *view) adviseEndOfOrder(p *Problem) {
+	if p.Code != policy.AlarmPlanWouldFail {
+		return
+	}
+	for _, s := range v.services {
+		plan := s.status.Plan
+		if p.Cause != "plan/"+plan.Name {
+			continue
+		}
+		target := plan.To
+		if s.Metro == plan.To {
+			target = plan.From
+		}
+		atTarget := func(site policy.SiteID) bool { return v.site(site).Metro == target }
+		if s.override != "" && !slices.ContainsFunc(s.Answered, atTarget) {
+			p.Advice = "End the override when it is no longer needed."
+			p.next = &policy.Order{Kind: policy.KindOverride, Key: s.override, Clear: true}
+			return
+		}
+		if i := slices.IndexFunc(s.Cells, func(c Cell) bool { return c.drain != nil && atTarget(c.Site) }); i >= 0 {
+			p.Advice, p.next = endDrain, undrain(s.Cells[i].drain)
+			return
+		}
 	}
 }
 

@@ -104,20 +104,28 @@ func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, 
 	}
 	order := v.failover(away, metro)
 	p.Advice = repaired + ". Fail back once their data is up to date."
-	if run := Planned(v.Services, order.Key, metro); run != nil && v.awaitsData(away, metro, faults) {
+	if run := Planned(v.Services, order.Key, metro); run != nil && v.hindersFailback(away, metro, faults) {
 		p.Command = run.DryRunCommand()
 		return
 	}
 	p.next = order
 }
 
-// awaitsData reports whether a metro still lacks a replica or a copy that services need.
-func (v *view) awaitsData(services []Service, metro policy.MetroID, faults []Problem) bool {
+// hinderPlans are the alarms with which a planned run is likely to be rejected.
+var hinderPlans = []policy.AlarmCode{
+	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmReplicaStopped, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
+}
+
+// hindersFailback reports whether a planned run of services to a metro is in doubt: it needs contact with all
+// sites, and replicas and copies in that metro.
+func (v *view) hindersFailback(services []Service, metro policy.MetroID, faults []Problem) bool {
+	gone, _ := v.unreachableSites()
 	incomplete := slices.ContainsFunc(v.copiesFor(services, metro), func(c Copy) bool { return c.CompleteTo.IsZero() })
-	return incomplete || slices.ContainsFunc(faults, func(f Problem) bool {
-		blocks := f.Code == policy.AlarmNoReplica || f.Code == policy.AlarmPlanWouldFail
-		return blocks && slices.ContainsFunc(f.dependsOn, func(site policy.SiteID) bool { return v.site(site).Metro == metro })
-	})
+	hinders := func(f Problem) bool {
+		there := slices.ContainsFunc(f.dependsOn, func(site policy.SiteID) bool { return v.site(site).Metro == metro })
+		return f.Code == policy.AlarmLinkDown || there && !f.Ending && slices.Contains(hinderPlans, f.Code)
+	}
+	return len(gone) > 0 || incomplete || slices.ContainsFunc(faults, hinders)
 }
 
 // copiesFor returns the copies in a metro of the data that services need.

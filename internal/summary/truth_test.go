@@ -151,6 +151,9 @@ func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 	uploads := Copy{Name: "uploads", Services: []policy.ServiceID{"s000"}, Site: "city-a"}
 	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{uploads}}), "→ pharos failback to-remote --dry-run")
 
+	linkDown := policy.AlarmStatus{Code: policy.AlarmLinkDown, Cause: "x"}
+	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{linkDown}}), "→ pharos failback to-remote --dry-run")
+
 	drain(&st, 1)
 	wantOnScreen(t, screenOf(st, NodeReport{}), "End the drain, then fail back.", "→ pharos undrain site/city-b")
 	st.Services[0].Names[0].Override = "service/s000"
@@ -161,6 +164,17 @@ func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 	st.Services[0].Names[0].Override = "service/s000"
 	alone := policy.AlarmStatus{Code: policy.AlarmRunsAlone, Cause: "x", DependsOn: []policy.SiteID{"city-b"}, Command: "pharos databases"}
 	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{alone}}), "→ pharos undrain site/city-b")
+}
+
+func TestOrderThatPreventsARunIsTheNextStep(t *testing.T) {
+	st := threeSites(1)
+	st.Services[0].Plan = policy.Plan{Name: "to-remote", From: "city", To: "far"}
+	own := NodeReport{Faults: []policy.AlarmStatus{{Code: policy.AlarmPlanWouldFail, Cause: "plan/to-remote", Shared: true, Command: "pharos switchover"}}}
+	wantOnScreen(t, screenOf(st, own), "→ pharos switchover")
+	drain(&st, 2)
+	wantOnScreen(t, screenOf(st, own), "→ pharos undrain site/remote")
+	st.Services[0].Names[0].Override = "service/s000"
+	wantOnScreen(t, screenOf(st, own), "→ pharos override clear --service s000")
 }
 
 func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
