@@ -93,7 +93,7 @@ func (v *view) conflictProblems() []Problem {
 		if ackOf(v.Status, key, c.Since) != nil {
 			continue
 		}
-		item := Item{Cause: key, Name: "replaced", Text: c.Loser, Since: c.Since}
+		item := Item{Cause: key, Name: "replaced", Text: c.Loser, Since: c.Since, brief: "Replaced: " + c.Loser}
 		if i := slices.IndexFunc(list, func(p Problem) bool { return p.Cause == key }); i >= 0 {
 			list[i].Items, list[i].Since = append(list[i].Items, item), latest(list[i].Since, c.Since)
 			continue

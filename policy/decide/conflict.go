@@ -56,5 +56,9 @@ func contender(e policy.Entry) string {
 	if !e.Expires.IsZero() {
 		text += " until " + e.Expires.UTC().Format(time.DateTime)
 	}
-	return fmt.Sprintf("%s by %s on %s at %s (%s)", text, e.Author, e.Stamp.Node, e.Stamp.Time().Format(time.DateTime), e.Reason)
+	text += fmt.Sprintf(" by %s on %s at %s", e.Author, e.Stamp.Node, e.Stamp.Time().Format(time.DateTime))
+	if e.Reason == "" { // the end of an order needs none
+		return text
+	}
+	return fmt.Sprintf("%s (%s)", text, e.Reason)
 }

@@ -28,3 +28,10 @@ func TestConflictIsBounded(t *testing.T) {
 		t.Errorf("found %d conflicts, the first is %+v", len(list), list[0])
 	}
 }
+
+func TestOrderWithoutAReasonHasNoEmptyParentheses(t *testing.T) {
+	clearing := policy.Entry{Kind: policy.KindOverride, Key: "all", Author: "ann", Deleted: true, Stamp: policy.Stamp{Node: "edge-a"}}
+	if text := contender(clearing); strings.Contains(text, "(") || !strings.HasPrefix(text, "the clearing by ann on edge-a") {
+		t.Errorf("found %q", text)
+	}
+}
