@@ -127,10 +127,10 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Detail = r.optionsText()
 	case abandoned(cfg, status, *r):
 		a.Code, a.Title = policy.AlarmRunAbandoned, fmt.Sprintf("%s stopped in step %s", name, r.Step)
-		a.Reason = fmt.Sprintf("no node at %s can continue it", r.To)
+		a.Peer, a.Reason = r.Owner, fmt.Sprintf("no node at %s can continue it", r.To)
 		a.Remedy, a.Command = "continue it on this node", "pharos plan resume "+r.ID
 		if r.Permits(Command{Action: "abort"}) == nil {
-			a.Remedy += ", or undo it: pharos plan abort " + r.ID
+			a.Detail = "to undo it: pharos plan abort " + r.ID
 		}
 		if at := cfg.sourceRollbackAt(*r, status, all); at.After(status.Now) && status.HasQuorum && cfg.standIn(status, r) != "" {
 			a.Remedy += fmt.Sprintf(". Otherwise, a node at %s rolls it back at %s", words.Join(r.From, ", "), timeOfDay(at))

@@ -350,7 +350,7 @@ func TestReplicaReturnsAsAPrimaryBesideADeadOne(t *testing.T) {
 				time.Sleep(30 * time.Second) // a first rebuild can begin before the record asks for a full copy
 				w.judgePair("city-b")
 				return alarms
-			}, "no member can be promoted automatically")
+			}, "and is not replaced")
 		}
 	}
 }

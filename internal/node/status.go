@@ -141,7 +141,7 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	runs, _ := n.plans.Runs(ctx) // fails only while the node stops
 	databases := n.databaseStates(ctx, runs)
 	own := summary.NodeReport{
-		Node: decision.Node, Version: n.opt.Version.Version, Faults: n.ownAlarms(), FailingOver: n.failingOver(),
+		Node: decision.Node, Version: n.opt.Version.Version, Faults: withoutFalseStops(n.ownAlarms(), decision.Members), FailingOver: n.failingOver(),
 		Databases: databases, Runs: api.ActiveRuns(runs, decision.Now),
 	}
 	datasets := n.newestReplication(n.replicator.Status())
@@ -218,6 +218,18 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 		a.Fault = a.Fault.Map(firstLine)
 	}
 	return all
+}
+
+// withoutFalseStops removes the alarms about stopped runs whose owners are up behind a failed link.
+// Such a run goes on, and its owner reports its faults.
+func withoutFalseStops(alarms []policy.AlarmStatus, members []policy.MemberStatus) []policy.AlarmStatus {
+	cutOff := map[policy.NodeID]bool{}
+	for _, a := range alarms {
+		for _, m := range members {
+			cutOff[m.Node] = cutOff[m.Node] || a.Code == policy.AlarmLinkDown && a.Site == m.Site
+		}
+	}
+	return slices.DeleteFunc(alarms, func(a policy.AlarmStatus) bool { return a.Code == policy.AlarmRunAbandoned && cutOff[a.Peer] })
 }
 
 // firstLine returns the first line of a text and the number of the others, because an alarm is one
