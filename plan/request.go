@@ -266,15 +266,16 @@ func (r *Run) setTTL(status policy.Status, p *Plan) {
 }
 
 // returnsTo returns the site of a failback: the site of From that is not lost, and that the
-// resources prefer. If there is no such site, the check of the first site names the obstacles.
+// resources prefer. If there is no such site, the check of the first site that is left names the obstacles.
 func (r *Runner) returnsTo(ctx context.Context, p *Plan, status policy.Status) policy.SiteID {
-	sites := slices.DeleteFunc(slices.Clone(p.From), func(site policy.SiteID) bool { return siteLost(status, site) })
+	left := slices.DeleteFunc(slices.Clone(p.From), func(site policy.SiteID) bool { return siteLost(status, site) })
+	sites := slices.Clone(left)
 	x := r.dryExecution(*p, &Run{From: p.From, To: p.To})
 	defer x.close()
 	for _, res := range x.resources {
 		sites = res.prefer(ctx, sites)
 	}
-	return append(sites, p.From[0])[0]
+	return slices.Concat(sites, left, p.From)[0]
 }
 
 // mayBegin returns an error if another run must end before.
