@@ -42,7 +42,7 @@ func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
 func (o Overview) downAlarm() policy.AlarmStatus {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Database: o.Database, Since: o.Down,
-		Fault:   policy.Fault{Title: o.outageText() + ", and no member can be promoted automatically"},
+		Fault:   policy.Fault{Title: o.outageText() + ", and is not replaced"},
 		Remedy:  o.downAdvice(),
 		Command: o.Command(),
 	}

@@ -71,7 +71,7 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 	want := []policy.AlarmStatus{{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "database/orders/down", Shared: true, Since: s.Down, Database: "orders",
 		Fault: policy.Fault{
-			Title:  "database orders: the primary at a is down, and no member can be promoted automatically",
+			Title:  "database orders: the primary at a is down, and is not replaced",
 			Reason: "a ran alone",
 			Effect: "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
 		},

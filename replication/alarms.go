@@ -147,9 +147,10 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 	case result == Blocked:
 		a.Code, a.Title, a.Reason, a.Command = policy.AlarmCopyBlocked, name+" is blocked", s.Reason, s.BlockedCommand()
 	case result == Failing:
-		a.Code, a.Title, a.Error = policy.AlarmCopyFailing, name+" fails", s.Cause().Error
-		if a.Error == "" {
-			a.Reason = s.Reason
+		cause := s.Cause()
+		a.Code, a.Title, a.Error = policy.AlarmCopyFailing, name+" fails", cause.Error
+		if cause.Error == "" || s.NoPrimary != "" { // otherwise, it would repeat the title
+			a.Reason = cause.Text
 		}
 		a.Effect = "until that is repaired, new changes have no copy there"
 	case !s.LostLog().IsZero():
@@ -176,6 +177,9 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 	if rpo, _ := s.RPO(now); s.Missed(now) {
 		a.Stage = 2
 		loss := fmt.Sprintf("changes of %s would be lost, the goal is %s", words.Duration(rpo), words.Exact(s.Goal))
+		if a.Code == policy.AlarmCopyFailing { // the loss says more than its usual effect
+			a.Effect = ""
+		}
 		a.Effect = words.Clauses("; ", a.Effect, loss)
 	}
 	return a
@@ -184,7 +188,10 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 // Cause returns Reason as a message: that of a failing copy is mostly a raw error.
 func (s State) Cause() words.Message {
 	failing := s.Condition == Failing || s.Condition == Copying && s.Previous == Failing
-	if failing && s.NoPrimary == "" && s.Inexact == "" {
+	switch {
+	case failing && s.NoPrimary != "":
+		return words.Message{Text: "the primary of the database is not found", Error: s.Reason}
+	case failing && s.Inexact == "":
 		return words.Message{Text: "the copy fails", Error: s.Reason}
 	}
 	return words.Plain(s.Reason)

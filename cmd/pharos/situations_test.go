@@ -66,7 +66,7 @@ pharos demo kill remote
 pharos demo kill city-a
 @primary-site-lost edge-b city-a.is.down
 kill -QUIT $(head -1 $PHAROS_DATA_DIR/databases/city-b/data/postmaster.pid)
-@last-primary-down edge-b no.member.can.be.promoted`,
+@last-primary-down edge-b is.not.replaced`,
 
 	"metro": `
 pharos demo kill city-a city-b

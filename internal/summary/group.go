@@ -159,6 +159,8 @@ func (v *view) follows(p, cause Problem) bool {
 	switch {
 	case p.Code == policy.AlarmPrimaryDown: // the nodes that could replace it are out of reach too
 		return cause.Code == policy.AlarmQuorumLost && v.primaryAmong(p.database, cause.sites)
+	case p.Code == policy.AlarmNoWrites:
+		return cause.Code == policy.AlarmPrimaryDown && cause.database == p.database
 	case p.Severity == policy.Critical:
 		return false
 	case p.Ending: // it needs no operator

@@ -106,9 +106,11 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 			alike = append(alike, string(v.Service))
 		}
 	}
+	check := sentence{p.Check, true}
 	// Without an order that helps, the alarm of the database has the next step.
 	if i := slices.IndexFunc(covered, func(o Problem) bool { return o.Severity == policy.Critical }); i >= 0 && p.next == nil {
 		db := covered[i]
+		check.vital = false // its advice has its own caution
 		reason, risk, advice, c.Command = words.Clauses(": ", db.Title, db.Reason)+".", db.effectText(), db.Advice, db.CommandText()
 		if risk == "" {
 			advice = addSentence(advice, s.newestCopy(db.database))
@@ -117,7 +119,7 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 	if len(s.down) > 1 && len(alike) < len(s.services) {
 		reason = shorten(alike) + ": " + reason
 	}
-	c.Lines = fit(c, sentence{reason, p.Check == ""}, sentence{risk, true}, sentence{advice, true}, sentence{p.Check, true})
+	c.Lines = fit(c, sentence{reason, false}, sentence{risk, true}, sentence{advice, true}, check)
 	return c
 }
 

@@ -330,6 +330,10 @@ func (v *view) adviseAnswers(p *Problem, down []Service) {
 		p.next = undrain(c.drain)
 		p.caveat = addSentence(p.caveat, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
+	if i := slices.IndexFunc(down, func(s Service) bool { return s.override != "" }); i >= 0 && p.next != nil && p.next.Kind == policy.KindActiveMetro {
+		p.next = &policy.Order{Kind: policy.KindOverride, Key: down[i].override, Clear: true}
+		p.caveat = addSentence(p.caveat, "The override would outlast a move to another metro. End it first.")
+	}
 	if len(v.rejected) > 0 {
 		p.caveat = addSentence(p.caveat, fmt.Sprintf("%s runs, but its messages are rejected: repair that first.", words.And(v.rejected)))
 	}
@@ -401,7 +405,7 @@ func (v *view) rescue(down []Service) *policy.Order {
 	}
 	for _, up := range first.Cells {
 		if !v.decides() && up.State == Up && all(func(s Service) bool {
-			return v.inMetro(s, func(c Cell) bool { return c.Site == up.Site && c.State == Up })
+			return len(s.unwritable) == 0 && v.inMetro(s, func(c Cell) bool { return c.Site == up.Site && c.State == Up })
 		}) {
 			return &policy.Order{Kind: policy.KindOverride, Key: v.scope(down, func(s Service) bool { return hasSite(s, up.Site) }), Override: &policy.Override{Site: up.Site}}
 		}
@@ -459,7 +463,9 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	var site policy.SiteID
 	for _, s := range v.services {
 		for _, c := range s.Cells {
-			if _, explained := failed[c.Site]; explained || s.follows != nil || c.State != Down || v.site(c.Site).Metro == s.Metro {
+			_, siteFails := failed[c.Site]
+			explained := siteFails || c.Answered || c.Own && v.siteState(*v.site(c.Site)) == Unreachable
+			if explained || s.follows != nil || c.State != Down || v.site(c.Site).Metro == s.Metro {
 				continue
 			}
 			affected, site = append(affected, s), c.Site

@@ -199,17 +199,25 @@ type sentence struct {
 	vital bool
 }
 
-// fit returns the lines of a card: all that are vital, and the others as far as there is room.
+// fit returns the lines of a card: all that are vital, and of the others the first ones for which there is room.
 func fit(c Card, all ...sentence) []string {
 	height := func(text string) int { return (utf8.RuneCountInString(text) + cardColumns - 1) / cardColumns }
-	room := maxCardLines - 1 - height(c.Command)
+	const age = "for 10m59s"
+	room := maxCardLines - height(c.Title+age) - height(c.Command)
 	for _, s := range all {
-		room -= height(s.text)
-	}
-	for i := len(all) - 1; i >= 0 && room < 0; i-- {
-		if !all[i].vital {
-			room, all[i].text = room+height(all[i].text), ""
+		if s.vital {
+			room -= height(s.text)
 		}
 	}
-	return slices.DeleteFunc(words.Each(all, func(s sentence) string { return s.text }), func(text string) bool { return text == "" })
+	var lines []string
+	for _, s := range all {
+		if !s.vital && height(s.text) > room {
+			continue
+		}
+		if !s.vital {
+			room -= height(s.text)
+		}
+		lines = append(lines, s.text)
+	}
+	return slices.DeleteFunc(lines, func(text string) bool { return text == "" })
 }

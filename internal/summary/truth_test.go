@@ -84,6 +84,26 @@ func TestServiceWithContactIsDown(t *testing.T) {
 	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down, and s001 is unreachable from here\n")
 }
 
+// The other sites have promoted another member, and the answer of this node leads there.
+func TestFencedPrimaryWithoutQuorumProvesNoOutage(t *testing.T) {
+	st := threeSites(1)
+	st.Node, st.HasQuorum = "edge-b", false
+	for _, site := range []policy.SiteID{"city-a", "remote"} {
+		fail(&st, site, "timeout")
+		cutOff(&st, site)
+	}
+	fenced := policy.Writes{State: policy.PrimaryReadOnly, Sites: []policy.SiteID{"city-b"}}
+	own := NodeReport{Databases: []policy.DatabaseStatus{{Database: "orders", NeededBy: []policy.ServiceID{"s000"}, Writes: fenced}}}
+	wantOnScreen(t, screenOf(st, own), "s000 is unreachable from here\n", "!override set")
+}
+
+func TestOverrideEndsBeforeAMove(t *testing.T) {
+	st := atRemote(1)
+	fail(&st, "remote", "503")
+	st.Services[0].Names[0].Override = "service/s000"
+	wantOnScreen(t, screenOf(st, NodeReport{}), "End it first.", "→ pharos override clear --service s000", "!standby")
+}
+
 func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
 	orders := NodeReport{Databases: []policy.DatabaseStatus{{Database: "orders", NeededBy: []policy.ServiceID{"s000"}, Writes: policy.Writes{State: policy.Writable}}}}
 	for name, tc := range map[string]struct {

@@ -200,7 +200,8 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 func (v *view) cutOff(s Service) (sites []policy.SiteID) {
 	inContact := func(site policy.SiteID) bool { return v.siteState(*v.site(site)) != Unreachable }
 	measured := func(d *policy.DatabaseStatus) bool {
-		return len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, inContact)
+		// Without quorum, the other sites may have replaced the primary that this node measures.
+		return v.decides() && (len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, inContact))
 	}
 	if !s.down() || len(s.Answered) == 0 || slices.ContainsFunc(s.Answered, inContact) || slices.ContainsFunc(s.unwritable, measured) {
 		return nil
