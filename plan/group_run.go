@@ -190,7 +190,7 @@ func (all Questions) Consequences() []string {
 	var lost []policy.SiteID
 	for _, q := range all {
 		others.Add(q.Plan, Question{Warnings: q.Question.Warnings, Method: q.Question.Method}.Consequences()...)
-		losses.Add(q.Plan, words.Each(Question{Losses: q.Question.Losses}.Consequences(), func(text string) string { return strings.TrimPrefix(text, "Data loss: ") })...)
+		losses.Add(q.Plan, append(q.Question.lossTexts(), q.Question.timeGaps()...)...)
 		lost = append(lost, q.Question.Lost...)
 	}
 	list := others.List(len(all))

@@ -102,18 +102,24 @@ func (q Question) Consequences() []string {
 	if q.Method != "" {
 		list = append(list, q.Method)
 	}
+	losses := words.Each(q.lossTexts(), func(text string) string { return "Data loss: " + text })
+	return slices.Concat(list, losses, q.timeGaps(), q.effects(), q.membership())
+}
+
+// lossTexts describes each loss of data. All restored objects share one text.
+func (q Question) lossTexts() (list []string) {
 	var restored []string
 	for _, l := range q.Losses {
 		if after := restoredUntil(l); after != "" {
 			restored = append(restored, l.Object+" "+after)
 		} else {
-			list = append(list, "Data loss: "+lossText(l))
+			list = append(list, lossText(l))
 		}
 	}
 	if len(restored) > 0 {
-		list = append(list, "Data loss: "+strings.Join(restored, "; ")+". The present data is kept beside the restored one.")
+		list = append(list, strings.Join(restored, "; ")+". The present data is kept beside the restored one.")
 	}
-	return slices.Concat(list, q.timeGaps(), q.effects(), q.membership())
+	return list
 }
 
 // timeGaps compares the restored files with the first restored database. All databases get the same time.

@@ -3,7 +3,6 @@ package web
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/internal/api"
@@ -145,7 +144,7 @@ func (s *state) lines(w wiring) []lineData {
 	var list []lineData
 	for _, l := range s.Links {
 		path, places, _ := w.add(string(l.Between[0]), string(l.Between[1]))
-		line := lineData{Name: l.Name, State: string(l.State), Label: strings.Replace(roundTrip(l), "under ", "<", 1), Path: path}
+		line := lineData{Name: l.Name, State: string(l.State), Label: roundTrip(l), Path: path}
 		free := func(p [2]int) bool {
 			return !slices.ContainsFunc(list, func(o lineData) bool { return max(p[0]-o.X, o.X-p[0]) < 40 && max(p[1]-o.Y, o.Y-p[1]) < 13 })
 		}
@@ -200,7 +199,7 @@ func milliseconds(d time.Duration) string {
 	case ms >= 10:
 		return fmt.Sprintf("%.0f ms", ms)
 	case ms < 0.01:
-		return "under 0.01 ms"
+		return "<0.01 ms"
 	}
 	return fmt.Sprintf("%.2g ms", ms)
 }
