@@ -167,7 +167,7 @@ func (r *databases) replicationProblem(m *member) words.Message {
 	}
 	problem.Error = words.Clauses(": ", problem.Error, m.rejoin.Err.Error())
 	if errors.Is(m.rejoin.Err, replicaset.ErrWasted) && !r.plan.InPlace() { // each run of such a plan restores again
-		problem.Remedy = fmt.Sprintf("or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
+		problem.Remedy = fmt.Sprintf("repair the cause and rebuild it, or let a new run do so: pharos plan abort %s, then %s", r.run.ID, r.run.forReplicas())
 	}
 	return problem
 }

@@ -78,7 +78,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		switch state, inSync := copyState(at, time.Now()); {
 		case !r.run.Planned() && err == nil: // the question states the loss
 		case err != nil:
-			a.obstacles = append(a.obstacles, words.Failure("the source of a dataset is unknown", err).Until("see pharos replication status "+d.Name))
+			a.obstacles = append(a.obstacles, words.Failure("the source of "+d.Name+" is unknown", err).Until("see pharos replication status "+d.Name))
 		case source == r.run.To:
 			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, see "+r.run.costWithoutSource()))
 		case !inSync && !catchesUp(at):
@@ -269,7 +269,7 @@ func (r *datasets) checkReversed(ctx context.Context) Condition {
 	var reasons []words.Message
 	for _, d := range r.plan.Datasets {
 		if source, err := r.source(ctx, d); err != nil {
-			reasons = append(reasons, words.Failure("the source of a dataset is unknown", err))
+			reasons = append(reasons, words.Failure("the source of "+d.Name+" is unknown", err))
 		} else if source != r.run.To {
 			reasons = append(reasons, words.Plainf("%s is copied from %s", d.Name, source))
 		}

@@ -120,7 +120,7 @@ func OutageText(d time.Duration) string {
 // Prompt returns the lines that follow the question of a run: its obstacle, and its approvals.
 func (r *Run) Prompt() (lines []string) {
 	if r.State == Requested && r.Problem != "" {
-		lines = append(lines, "Obstacle: "+r.Problem)
+		lines = append(lines, "Obstacle: "+words.Briefs(r.Messages()))
 	}
 	if text := r.ApprovalText(); text != "" {
 		lines = append(lines, text+".")
