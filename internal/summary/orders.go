@@ -212,13 +212,16 @@ func (v *view) adviseEndOfOrder(p *Problem) {
 			target = plan.From
 		}
 		atTarget := func(site policy.SiteID) bool { return v.site(site).Metro == target }
-		if s.override != "" && !slices.ContainsFunc(s.Answered, atTarget) {
-			p.Advice = "End the override when it is no longer needed."
+		// Without a healthy endpoint, the override may be all that serves customers.
+		fallback := v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
+		if s.override != "" && fallback && !slices.ContainsFunc(s.Answered, atTarget) {
+			p.Advice = "An override prevents the run. End it when it is no longer needed."
 			p.next = &policy.Order{Kind: policy.KindOverride, Key: s.override, Clear: true}
 			return
 		}
 		if i := slices.IndexFunc(s.Cells, func(c Cell) bool { return c.drain != nil && atTarget(c.Site) }); i >= 0 {
-			p.Advice, p.next = endDrain, undrain(s.Cells[i].drain)
+			p.Advice = "A drain prevents the run. End it when that work is done."
+			p.next = undrain(s.Cells[i].drain)
 			return
 		}
 	}

@@ -305,7 +305,7 @@ func (v *view) downServices() []Problem {
 	}
 	p.Provisional = !slices.ContainsFunc(down, func(s Service) bool { return !v.awaitsFailover(s) })
 	unanswered := slices.DeleteFunc(slices.Clone(down), func(s Service) bool { return !s.unanswered })
-	p.Title, p.Advice, p.Check = v.outageTitle(), v.noContact(v.cutOffSites()), v.check()
+	p.Title, p.Advice, p.Check = v.outageTitle(), v.noResponse(v.cutOffSites()), v.check()
 	if len(unanswered) > 0 {
 		v.adviseAnswers(&p, unanswered)
 	} else {
@@ -330,7 +330,7 @@ func (v *view) adviseAnswers(p *Problem, down []Service) {
 		p.next = undrain(c.drain)
 		p.caveat = addSentence(p.caveat, fmt.Sprintf("The standby is healthy, but %s. End the drain, then fail over.", strings.TrimSuffix(v.cellText(*c), ".")))
 	}
-	if i := slices.IndexFunc(down, func(s Service) bool { return s.override != "" }); i >= 0 && p.next != nil && p.next.Kind == policy.KindActiveMetro {
+	if i := slices.IndexFunc(down, v.overrideOutlastsMove); i >= 0 && p.next != nil && p.next.Kind == policy.KindActiveMetro {
 		p.next = &policy.Order{Kind: policy.KindOverride, Key: down[i].override, Clear: true}
 		p.caveat = addSentence(p.caveat, "The override would outlast a move to another metro. End it first.")
 	}

@@ -25,6 +25,16 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 	return best
 }
 
+// overrideOutlastsMove reports whether a service has an override that stays in force after a
+// failover. A failover without quorum declares unreachable sites lost, which suspends their overrides.
+func (v *view) overrideOutlastsMove(s Service) bool {
+	return slices.ContainsFunc(v.Overrides, func(o policy.OverrideStatus) bool {
+		site := o.Override.Site
+		suspended := site != "" && !v.HasQuorum && v.siteState(*v.site(site)) == Unreachable
+		return o.Key == s.override && !suspended
+	})
+}
+
 // drainedStandby returns an endpoint in another metro that is healthy and reachable, but drained; nil
 // if the service has none.
 func (v *view) drainedStandby(s Service) *Cell {

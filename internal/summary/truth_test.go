@@ -47,7 +47,7 @@ func wantOnScreen(t *testing.T, screen string, texts ...string) {
 	}
 }
 
-func TestServiceWithoutContactIsUnreachable(t *testing.T) {
+func TestServiceAtACutOffSiteIsUnreachable(t *testing.T) {
 	for _, quorum := range []bool{true, false} {
 		st := atRemote(2)
 		fail(&st, "remote", "timeout")
@@ -63,7 +63,7 @@ func TestServiceWithoutContactIsUnreachable(t *testing.T) {
 	}
 }
 
-func TestServiceWithContactIsDown(t *testing.T) {
+func TestServiceAtAReachableSiteIsDown(t *testing.T) {
 	st := atRemote(2)
 	fail(&st, "remote", "503")
 	wantOnScreen(t, screenOf(st, NodeReport{}), "All 2 services are down\n", "!Look at", "→ pharos failback to-remote --reason")
@@ -73,7 +73,7 @@ func TestServiceWithContactIsDown(t *testing.T) {
 	fail(&st, "city-a", "503")
 	cutOff(&st, "city-b")
 	cutOff(&st, "remote")
-	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down at this site\n", "fail in city-a: 503", "Look at city-b and remote first")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is down, as seen from city-a\n", "fail in city-a: 503", "Look at city-b and remote first")
 
 	st = atRemote(2)
 	st.Services[0].ActiveMetro, st.Services[0].Names[0].A = "city", []string{"10.1.0.0"}
@@ -101,7 +101,13 @@ func TestOverrideEndsBeforeAMove(t *testing.T) {
 	st := atRemote(1)
 	fail(&st, "remote", "503")
 	st.Services[0].Names[0].Override = "service/s000"
+	st.Overrides = []policy.OverrideStatus{{Key: "service/s000", Override: policy.Override{Site: "remote"}}}
 	wantOnScreen(t, screenOf(st, NodeReport{}), "End it first.", "→ pharos override clear --service s000", "!standby")
+
+	st.HasQuorum = false // the move then declares the site lost, which suspends the override
+	cutOff(&st, "remote")
+	cutOff(&st, "city-b")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos failback", "!End it first.")
 }
 
 func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
@@ -195,6 +201,9 @@ func TestOrderThatPreventsARunIsTheNextStep(t *testing.T) {
 	wantOnScreen(t, screenOf(st, own), "→ pharos undrain site/remote")
 	st.Services[0].Names[0].Override = "service/s000"
 	wantOnScreen(t, screenOf(st, own), "→ pharos override clear --service s000")
+
+	st.HasQuorum = false // no endpoint is then known to work without the override
+	wantOnScreen(t, screenOf(st, own), "!An override prevents the run")
 }
 
 func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
