@@ -71,13 +71,13 @@ func (o Overview) downAdvice() string {
 	case o.Outage == Unreachable && o.Command() == "":
 		return "check the links of this site, and the primary from another site"
 	case o.Outage == Unreachable:
-		return fmt.Sprintf("check the primary from another site: it may only be cut off. If it is off, accept the loss and promote %s", other)
+		return fmt.Sprintf("check the primary from another site: it may only be cut off. If it is off, promote %s", other)
 	case o.Command() == "":
 		return "repair the primary"
 	case o.Outage == NotPromoted:
 		return fmt.Sprintf("read the log of the server at %s: Pharos keeps trying. If it stays a replica, accept the loss and promote it", o.Primary)
 	case o.Target == o.Primary:
-		return fmt.Sprintf("repair %s or the nodes. Or make sure that no other member accepts writes, and let %s run alone", other, o.Primary)
+		return fmt.Sprintf("repair %s or the nodes. Or let %s run alone, if no other member accepts writes", other, o.Primary)
 	case o.Outage == Behind, o.Outage == Blocked:
 		return fmt.Sprintf("the server at %s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
 	}

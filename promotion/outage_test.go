@@ -43,7 +43,7 @@ func TestAlarmsOfFaultsThatNoClaimEnds(t *testing.T) {
 			w.kill(cityB)
 			w.kill(remote)
 			w.stop(cityB)
-		}, cityA, []string{down + "city-a accepts no writes", "too few nodes", "make sure that no other member accepts writes", "--to city-a"}},
+		}, cityA, []string{down + "city-a accepts no writes", "too few nodes", "if no other member accepts writes", "--to city-a"}},
 		{"second primary does not wait", func(w *simulation) {
 			w.promoteLate(cityB, false)
 			w.servers[cityB].Fenced = true

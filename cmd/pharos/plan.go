@@ -162,7 +162,7 @@ const usualWait = 25 * time.Second
 // reviewTimeout is enough for the takeover of a requested run, and its dry run.
 const reviewTimeout = time.Minute
 
-// attendance says whether a command answers the questions of a run.
+// attendance is true if a command answers the questions of a run.
 type attendance bool
 
 const (

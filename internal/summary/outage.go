@@ -63,12 +63,12 @@ func (v *view) outageTitle() string {
 	}
 	here := "down"
 	if gone, _ := v.unreachableSites(); len(gone) > 0 && !v.decides() { // the other sites may have failed over
-		here = "down at this site"
+		here = "down, as seen from " + string(v.ownSite)
 	}
 	return words.Clauses(", and ", state(down, here), state(unreachable, "unreachable from here"))
 }
 
-// cutOffSites returns the sites without contact at which services may still work.
+// cutOffSites returns the unreachable sites at which services may still work.
 func (v *view) cutOffSites() (sites []policy.SiteID) {
 	for _, s := range v.down {
 		sites = words.Unique(append(sites, s.cutOff...))
@@ -76,8 +76,8 @@ func (v *view) cutOffSites() (sites []policy.SiteID) {
 	return sites
 }
 
-// noContact returns the sentence that sites do not respond; "" without sites.
-func (v *view) noContact(sites []policy.SiteID) string {
+// noResponse returns the sentence that sites do not respond; "" without sites.
+func (v *view) noResponse(sites []policy.SiteID) string {
 	return after("", words.And(sites), fmt.Sprintf(" %s not respond to %s.", words.Plural(len(sites), "does", "do"), v.ownSite))
 }
 
@@ -106,11 +106,12 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 			alike = append(alike, string(v.Service))
 		}
 	}
-	check := sentence{p.Check, true}
+	check, brief := sentence{p.Check, true}, reason
 	// Without an order that helps, the alarm of the database has the next step.
 	if i := slices.IndexFunc(covered, func(o Problem) bool { return o.Severity == policy.Critical }); i >= 0 && p.next == nil {
 		db := covered[i]
 		check.vital = false // its advice has its own caution
+		brief = db.Title + "."
 		reason, risk, advice, c.Command = words.Clauses(": ", db.Title, db.Reason)+".", db.effectText(), db.Advice, db.CommandText()
 		if risk == "" {
 			advice = addSentence(advice, s.newestCopy(db.database))
@@ -119,7 +120,11 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 	if len(s.down) > 1 && len(alike) < len(s.services) {
 		reason = shorten(alike) + ": " + reason
 	}
-	c.Lines = fit(c, sentence{reason, false}, sentence{risk, true}, sentence{advice, true}, check)
+	rest := []sentence{{risk, true}, {advice, true}, check}
+	c.Lines = fit(c, append([]sentence{{reason, false}}, rest...)...)
+	if !slices.Contains(c.Lines, reason) { // no room
+		c.Lines = fit(c, append([]sentence{{brief, false}}, rest...)...)
+	}
 	return c
 }
 
@@ -137,7 +142,7 @@ func (s *screen) newestCopy(database string) string {
 // outageReason returns the reason why a service is down.
 func (s *screen) outageReason(v Service) string {
 	if v.Unreachable() {
-		return s.noContact(v.cutOff)
+		return s.noResponse(v.cutOff)
 	}
 	if len(v.unwritable) > 0 && (!v.unanswered || v.follows != nil) {
 		return writesText(v.unwritable[0]).Text + "."

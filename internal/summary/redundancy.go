@@ -84,7 +84,7 @@ func (v *view) repairedMetro(away []Service) policy.MetroID {
 	return ""
 }
 
-// adviseFailback sets the next step on the way back to a repaired metro: the end of overrides and drains, the wait
+// adviseFailback sets the next step before the failback to a repaired metro: the end of overrides and drains, the wait
 // for its data, or the failback.
 func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, faults []Problem) {
 	repaired := fmt.Sprintf("The production sites in %s work again", metro)
@@ -116,7 +116,7 @@ var hinderPlans = []policy.AlarmCode{
 	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmReplicaStopped, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
 }
 
-// hindersFailback reports whether a planned run of services to a metro is in doubt: it needs contact with all
+// hindersFailback reports whether a planned run of services to a metro is in doubt: it must reach all
 // sites, and replicas and copies in that metro.
 func (v *view) hindersFailback(services []Service, metro policy.MetroID, faults []Problem) bool {
 	gone, _ := v.unreachableSites()

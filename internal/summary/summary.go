@@ -204,7 +204,7 @@ type Service struct {
 	Answered []policy.SiteID  `json:"answered"`
 	TTL      uint32           `json:"ttl_seconds"`
 	Cells    []Cell           `json:"cells"`
-	// Unchecked is the key of an override for which no health check tells whether customers are served, or "".
+	// Unchecked is the key of an override that no health check covers, or "".
 	Unchecked  string   `json:"unchecked,omitempty"`
 	Unlisted   []string `json:"unlisted,omitempty"`   // addresses in the answers that belong to no endpoint
 	BlockedBy  string   `json:"blocked_by,omitempty"` // the planned run that blocks its writes
@@ -232,7 +232,7 @@ func (s Service) hasRole(site policy.SiteID) bool {
 // down reports whether the service fails for another reason than a planned run.
 func (s Service) down() bool { return s.unanswered || len(s.unwritable) > 0 }
 
-// Unreachable reports whether the service fails for this node, but may still serve at a site without contact.
+// Unreachable reports whether the service fails for this node, but may still serve at an unreachable site.
 func (s Service) Unreachable() bool { return len(s.cutOff) > 0 }
 
 // Unknown reports whether the state of a needed database is unknown, or an override is not checked, or the

@@ -62,7 +62,7 @@ func (v *view) verdict(s Summary) Verdict {
 	return out
 }
 
-// uncheckedOverride returns the verdict while no health check tells whether overrides work. That is no
+// uncheckedOverride returns the verdict while no health check covers an override. That is no
 // alarm: an operator has given the order. unknown are the other services of unknown health.
 func uncheckedOverride(list []Service, unknown []string) Verdict {
 	names, first := words.Each(list, func(s Service) string { return string(s.Service) }), list[0]
@@ -139,7 +139,7 @@ func (p Problem) movesTraffic() bool {
 	return p.next != nil && !p.next.Clear && (p.next.Kind == policy.KindActiveMetro || p.next.Kind == policy.KindOverride)
 }
 
-// check returns the question to settle first about an outage while this node lacks contact with other sites, or "".
+// check returns the question to settle first about an outage while other sites are unreachable, or "".
 func (v *view) check() string {
 	if sites := v.cutOffSites(); len(sites) > 0 {
 		return fmt.Sprintf("Look at %s first: if only the links failed, %s users.", words.And(sites), words.Plural(len(sites), "it still serves", "they still serve"))

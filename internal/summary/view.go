@@ -195,27 +195,27 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	return out
 }
 
-// cutOff returns the sites without contact at which a service that fails for this node may still work.
+// cutOff returns the unreachable sites at which a service that fails for this node may still work.
 // It is nil if this node has evidence of the failure from a site that it reaches.
 func (v *view) cutOff(s Service) (sites []policy.SiteID) {
-	inContact := func(site policy.SiteID) bool { return v.siteState(*v.site(site)) != Unreachable }
+	reachable := func(site policy.SiteID) bool { return v.siteState(*v.site(site)) != Unreachable }
 	measured := func(d *policy.DatabaseStatus) bool {
 		// Without quorum, the other sites may have replaced the primary that this node measures.
-		return v.decides() && (len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, inContact))
+		return v.decides() && (len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, reachable))
 	}
-	if !s.down() || len(s.Answered) == 0 || slices.ContainsFunc(s.Answered, inContact) || slices.ContainsFunc(s.unwritable, measured) {
+	if !s.down() || len(s.Answered) == 0 || slices.ContainsFunc(s.Answered, reachable) || slices.ContainsFunc(s.unwritable, measured) {
 		return nil
 	}
 	for _, c := range s.Cells {
 		mayServe := c.Answered || v.site(c.Site).Metro == s.Metro // after a failover that this node has missed
-		if mayServe && !inContact(c.Site) {
+		if mayServe && !reachable(c.Site) {
 			sites = append(sites, c.Site)
 		}
 	}
 	return words.Unique(sites)
 }
 
-// addUnchecked notes the override of a name if no health check tells whether its addresses serve customers.
+// addUnchecked notes the override of a name if no health check covers its addresses.
 func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
 	if n.Override == "" {
 		return

@@ -22,7 +22,7 @@ func Plainf(format string, args ...any) Message { return Plain(fmt.Sprintf(forma
 // Failure returns a message with a raw error, which must not be nil.
 func Failure(text string, err error) Message { return Message{Text: text, Error: OneLine(err.Error())} }
 
-// IsZero reports whether the message says nothing.
+// IsZero reports whether the message is empty.
 func (m Message) IsZero() bool { return m == Message{} }
 
 // Of returns the message with the name of its object in front.
