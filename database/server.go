@@ -330,5 +330,6 @@ func one(rows []row, err error) (row, error) {
 	return rows[0], nil
 }
 
-// Stop returns the reason why a replica does not receive or apply changes, with the server's message.
+// Stop returns the reason why a replica does not receive or apply changes, with the server's
+// message.
 func (s State) Stop() words.Message { return words.Message{Text: s.Stopped, Error: s.StoppedError} }

@@ -132,7 +132,8 @@ func (h hosts) doubts(s *Restore) (list []Statement) {
 	return list
 }
 
-// pending returns the reason why a hypervisor has not completed an order, or the zero value if all that answer have.
+// pending returns the reason why a hypervisor has not completed an order, or the zero value if all
+// that answer have.
 func (h hosts) pending(run string, do fencer.Action) words.Message {
 	for _, r := range h.answering {
 		switch {

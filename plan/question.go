@@ -81,7 +81,8 @@ func timeOfDay(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
 // StatementsIntro precedes the statements of a question.
 const StatementsIntro = "Pharos cannot check the following. Confirm it by phone or on site:"
 
-// QuestionLines returns a question as operators read it: its consequences, and then its numbered statements.
+// QuestionLines returns a question as operators read it: its consequences, and then its numbered
+// statements.
 func QuestionLines(consequences []string, statements []Statement) []string {
 	lines := slices.Clone(consequences)
 	if len(statements) > 0 {

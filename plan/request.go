@@ -266,7 +266,8 @@ func (r *Run) setTTL(status policy.Status, p *Plan) {
 }
 
 // returnsTo returns the site of a failback: the site of From that is not lost, and that the
-// resources prefer. If there is no such site, the check of the first site that is left names the obstacles.
+// resources prefer. If there is no such site, the check of the first site that is left names the
+// obstacles.
 func (r *Runner) returnsTo(ctx context.Context, p *Plan, status policy.Status) policy.SiteID {
 	left := slices.DeleteFunc(slices.Clone(p.From), func(site policy.SiteID) bool { return siteLost(status, site) })
 	sites := slices.Clone(left)

@@ -68,7 +68,8 @@ func (f Forecast) Notes() (n Notes) {
 	return n
 }
 
-// Verdict returns the sentences that end a dry run: the outage to expect unless there are obstacles, and the need for approvals.
+// Verdict returns the sentences that end a dry run: the outage to expect unless there are
+// obstacles, and the need for approvals.
 func (f Forecast) Verdict() (sentences []string) {
 	if len(f.Obstacles) == 0 {
 		text := "No obstacles." + words.Prefix(" ", f.Expectation())
@@ -83,7 +84,8 @@ func (f Forecast) Verdict() (sentences []string) {
 	return sentences
 }
 
-// Expectation describes the outage so far, or the outage that the run would cause. It is "" if neither is known.
+// Expectation describes the outage so far, or the outage that the run would cause. It is "" if
+// neither is known.
 func (f Forecast) Expectation() string {
 	ttl, limit := fmt.Sprintf("up to %s of DNS TTL", words.Exact(f.TTL)), words.Exact(f.Outage)
 	switch {
@@ -128,7 +130,8 @@ func (r *Run) Prompt() (lines []string) {
 	return lines
 }
 
-// AbortCaution returns the sentences that an operator must confirm before an abort; nil if that is a rollback.
+// AbortCaution returns the sentences that an operator must confirm before an abort; nil if that is
+// a rollback.
 func (r *Run) AbortCaution() []string {
 	if r.Step != StepProtect || r.State.Final() {
 		return nil

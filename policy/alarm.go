@@ -40,8 +40,8 @@ func (f Fault) Explanation() string {
 // Headline returns the title and the explanation as one line.
 func (f Fault) Headline() string { return words.Clauses(": ", f.Title, f.Explanation()) }
 
-// WithError returns the fault with an error. The Problems of a file are in Pharos's own words, so they
-// become the reason.
+// WithError returns the fault with an error. The Problems of a file are in Pharos's own words, so
+// they become the reason.
 func (f Fault) WithError(err error) Fault {
 	if _, own := errors.AsType[Problems](err); own {
 		f.Reason = err.Error()

@@ -236,7 +236,8 @@ type NameStatus struct {
 	TTL      uint32   `json:"ttl_seconds"`
 	Rule     string   `json:"rule"` // for example "move", "site override", "pin" or "all_down: last"
 	Override string   `json:"override,omitempty"`
-	// Changed is the time at which the name last got other addresses; zero if it has not since the node's start.
+	// Changed is the time at which the name last got other addresses; zero if it has not since the
+	// node's start.
 	Changed time.Time `json:"changed,omitzero"`
 }
 

@@ -462,7 +462,8 @@ func (o *owner) nextStatus(v view, d decision, now time.Time) *Status {
 	return s
 }
 
-// replacementAdvice returns the next step if a new server may have taken the place of the replica, or the zero value.
+// replacementAdvice returns the next step if a new server may have taken the place of the replica,
+// or the zero value.
 func (o *owner) replacementAdvice(v view, primary policy.SiteID) words.Message {
 	site := o.db.Failover.Other(primary)
 	if err := v.members[site].err; database.FaultOf(err) == database.LoginRejected || errors.Is(err, errStranger) {
@@ -480,7 +481,8 @@ func (o *owner) rebuildCommand(v view, site policy.SiteID) string {
 	return strings.Join(replicaset.RebuildProgram(&o.db, site, source), " ")
 }
 
-// repairFailure returns the reason why this node has failed to bring the pair in sync, or the zero value.
+// repairFailure returns the reason why this node has failed to bring the pair in sync, or the zero
+// value.
 func (o *owner) repairFailure(d decision) words.Message {
 	for _, a := range d.actions {
 		if o.db.Failover.Other(a.Site) != "" && o.attempts[a].err != nil {

@@ -33,8 +33,8 @@ func (o Overview) outageText() string {
 	return "the primary" + words.Prefix(" at ", string(o.Primary)) + " " + cmp.Or(state, "is down")
 }
 
-// FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles and their end,
-// without raw errors: see Errors.
+// FailoverText returns whether an automatic failover is possible now. If not, it has the obstacles
+// and their end, without raw errors: see Errors.
 func (o Overview) FailoverText() string {
 	if o.Possible() {
 		return fmt.Sprintf("Automatic failover to %s is possible now.", o.other(o.Primary))
@@ -49,7 +49,8 @@ func (o Overview) FailoverText() string {
 // Errors returns the raw errors of the obstacles, each once.
 func (o Overview) Errors() string { return words.Errors(o.reasons()) }
 
-// reasons returns at least one reason why no member is promoted. The reason that decides comes first.
+// reasons returns at least one reason why no member is promoted. The reason that decides comes
+// first.
 func (o Overview) reasons() []words.Message {
 	weight := func(b Obstacle) int { return slices.Index(append(slices.Clone(decisive), b.Reason), b.Reason) }
 	causes := o.causes()

@@ -76,7 +76,8 @@ func nodesIn(dir string) []string {
 	return nodes
 }
 
-// listens reports whether a process accepts connections on a socket. A killed node leaves its socket behind.
+// listens reports whether a process accepts connections on a socket. A killed node leaves its
+// socket behind.
 func listens(socket string) bool {
 	conn, err := net.DialTimeout("unix", socket, time.Second)
 	if err == nil {

@@ -197,7 +197,8 @@ func (a *app) declineGroup(ctx context.Context, c *api.Client, id string, shown 
 	}
 }
 
-// groupUnanswered reports whether runs of a group need their first confirmation, and none has got it.
+// groupUnanswered reports whether runs of a group need their first confirmation, and none has got
+// it.
 func groupUnanswered(g plan.GroupRun) bool {
 	answered := func(r plan.Run) bool { return len(r.Confirmed)+len(r.Approvals) > 0 }
 	return slices.ContainsFunc(g.Runs, unanswered) && !slices.ContainsFunc(g.Runs, answered)

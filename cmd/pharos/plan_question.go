@@ -45,8 +45,9 @@ func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers 
 // errNoAnswer is the error of a question that Ctrl-C or the end of the input has ended.
 var errNoAnswer = errors.New("no answer")
 
-// decline answers no after errNoAnswer, and prints the end of the run. shown is the question that the operator has
-// left, or nil. A run that is still checking gets the answer as soon as it asks its first question.
+// decline answers no after errNoAnswer, and prints the end of the run. shown is the question that
+// the operator has left, or nil. A run that is still checking gets the answer as soon as it asks
+// its first question.
 func (a *app) decline(ctx context.Context, c *api.Client, id string, shown *plan.Question) error {
 	ctx, stop := a.afterInterrupt(ctx)
 	defer stop()
@@ -79,7 +80,8 @@ func (a *app) decline(ctx context.Context, c *api.Client, id string, shown *plan
 	}
 }
 
-// afterInterrupt returns a context for the answer no. It outlasts the first Ctrl-C, but not a second one.
+// afterInterrupt returns a context for the answer no. It outlasts the first Ctrl-C, but not a
+// second one.
 func (a *app) afterInterrupt(ctx context.Context) (context.Context, context.CancelFunc) {
 	a.errPage().linef("No answer means no.")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
@@ -87,7 +89,8 @@ func (a *app) afterInterrupt(ctx context.Context) (context.Context, context.Canc
 	return ctx, func() { stop(); cancel() }
 }
 
-// leaveRun returns the result of a run that has ended, or the error of a command that no longer follows it.
+// leaveRun returns the result of a run that has ended, or the error of a command that no longer
+// follows it.
 func (a *app) leaveRun(run plan.Run) error {
 	if run.State.Final() {
 		return a.endRun(run)
@@ -103,7 +106,8 @@ func mayStillWait(id string, err error) error {
 	return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
 }
 
-// unanswered reports whether a run needs a first confirmation, and has neither that nor an approval.
+// unanswered reports whether a run needs a first confirmation, and has neither that nor an
+// approval.
 func unanswered(r plan.Run) bool {
 	asks := r.State == plan.Requested || r.State == plan.Running && r.Step == plan.StepCheck && !r.Planned()
 	return asks && len(r.Confirmed)+len(r.Approvals) == 0
@@ -119,8 +123,8 @@ func isConflict(err error) bool {
 	return is && refused.Status == http.StatusConflict
 }
 
-// ask reads the answer to the question of a run, or returns errNoAnswer. With strict, it accepts only yes and no: a slip
-// must not discard the approvals of others.
+// ask reads the answer to the question of a run, or returns errNoAnswer. With strict, it accepts
+// only yes and no: a slip must not discard the approvals of others.
 func (a *app) ask(ctx context.Context, answers *bufio.Reader, id string, strict bool) (yes bool, err error) {
 	a.errPage().prompt("Confirm (yes/no)? ")
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal is closed

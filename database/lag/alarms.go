@@ -258,8 +258,8 @@ func (recent Problems) stoppedAlarm(s Status, m Member, plan PlanState, now time
 	return policy.AlarmStatus{}
 }
 
-// observe records whether a replica has a problem now: fault is zero if not. It returns the problem
-// until it has ended. since is the start of a new problem.
+// observe records whether a replica has a problem now: fault is zero if not. It returns the
+// problem until it has ended. since is the start of a new problem.
 func (recent Problems) observe(key string, fault policy.Fault, since, now time.Time) problem {
 	p := recent[key]
 	if now.Sub(p.last) >= problemPause {

@@ -220,8 +220,8 @@ func (n *Node) ownAlarms() []policy.AlarmStatus {
 	return all
 }
 
-// withoutFalseStops removes the alarms about stopped runs whose owners are up behind a failed link.
-// Such a run goes on, and its owner reports its faults.
+// withoutFalseStops removes the alarms about stopped runs whose owners are up behind a failed
+// link. Such a run goes on, and its owner reports its faults.
 func withoutFalseStops(alarms []policy.AlarmStatus, members []policy.MemberStatus) []policy.AlarmStatus {
 	cutOff := map[policy.NodeID]bool{}
 	for _, a := range alarms {

@@ -161,7 +161,8 @@ func (c change) event(view summary.Summary) alert.Event {
 	return e
 }
 
-// maxTitle is the longest title of a notification, in characters. It fits into the subject of a mail.
+// maxTitle is the longest title of a notification, in characters. It fits into the subject of a
+// mail.
 const maxTitle = 80
 
 // activeEvents returns an event for each alarm that was sent and is not cleared. Code and severity

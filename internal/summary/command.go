@@ -36,7 +36,8 @@ func (r Run) start() string {
 // losesData reports whether the run leaves behind the changes that its target lacks.
 func (r Run) losesData() bool { return r.Kind == "failover" || r.Unplanned }
 
-// addCommand puts the order of a problem into words. A plan replaces a failover, because it moves the data too.
+// addCommand puts the order of a problem into words. A plan replaces a failover, because it moves
+// the data too.
 func (v *view) addCommand(p *Problem) {
 	if p.next == nil {
 		return
@@ -136,7 +137,8 @@ func Preparations(p policy.Preview) []string {
 	})...)
 }
 
-// SideEffects returns sentences about the links that an order cuts, and the orders that it replaces or, with clears, ends.
+// SideEffects returns sentences about the links that an order cuts, and the orders that it
+// replaces or, with clears, ends.
 func SideEffects(p policy.Preview, clears bool) (list []string) {
 	if p.Cuts != "" {
 		list = append(list, fmt.Sprintf("Cuts off %s.", p.Cuts))

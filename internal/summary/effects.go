@@ -10,7 +10,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// Effect is a consequence of a problem: the new state of an object, or a warning that the problem explains.
+// Effect is a consequence of a problem: the new state of an object, or a warning that the problem
+// explains.
 type Effect struct {
 	Name  string           `json:"name,omitempty"` // of a database or a dataset; "" if Text names its object
 	Text  string           `json:"text"`
@@ -24,7 +25,8 @@ type Effect struct {
 // sameFailure is the longest time by which a failover can precede the finding that a site is down.
 const sameFailure = time.Minute
 
-// siteEffects returns the state of the services, databases and datasets after the failure of a site.
+// siteEffects returns the state of the services, databases and datasets after the failure of a
+// site.
 func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Service) (list []Effect) {
 	moved := slices.DeleteFunc(slices.Clone(v.databases), func(d policy.DatabaseStatus) bool {
 		return d.Failover.From != site || since.Sub(d.Failover.Opened) > sameFailure || d.Writes.State != policy.Writable
@@ -57,7 +59,8 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 }
 
 // outageTime returns the time from the failure of a site until a service had working endpoints and
-// databases again, without the TTL. It is 0 if the service had no outage, or this node has missed its start.
+// databases again, without the TTL. It is 0 if the service had no outage, or this node has missed
+// its start.
 func (v *view) outageTime(s Service, site policy.SiteID, since time.Time, moved []policy.DatabaseStatus) time.Duration {
 	var starts []time.Time
 	var end time.Time
@@ -86,7 +89,8 @@ func (e Effect) String() string {
 	return after("", e.Name, ": ") + e.Text + words.Prefix(": ", e.Error)
 }
 
-// oneOfEach keeps the first report of the worst stage of each fault, with the sites that any of its reports depends on.
+// oneOfEach keeps the first report of the worst stage of each fault, with the sites that any of
+// its reports depends on.
 func oneOfEach(reports []Problem) (list []Problem) {
 	slices.SortFunc(reports, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Cause, b.Cause), cmp.Compare(b.Stage, a.Stage), a.Since.Compare(b.Since), cmp.Compare(a.Headline(), b.Headline()))

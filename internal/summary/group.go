@@ -9,16 +9,19 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// This file alone decides which problem follows from which. Cards, notifications and metrics use its result.
+// This file alone decides which problem follows from which. Cards, notifications and metrics use
+// its result.
 
 // relation is the way in which a problem follows from another problem, or from a run.
 type relation int
 
 const (
 	unrelated relation = iota
-	// A consequence is on the card of its cause. It may need an operator, so it has its own notification.
+	// A consequence is on the card of its cause. It may need an operator, so it has its own
+	// notification.
 	consequence
-	// A symptom ends with its cause, and has no notification. It is no longer a problem, but an Effect.
+	// A symptom ends with its cause, and has no notification. It is no longer a problem, but an
+	// Effect.
 	symptom
 )
 
@@ -65,8 +68,8 @@ func depth(p Problem) int {
 	return slices.Index(append(order, p.Code), p.Code)
 }
 
-// causeOf returns the cause from which a problem follows: a failed site, a run, or another of the candidates.
-// The cause is "" for a symptom of a run, which is only omitted.
+// causeOf returns the cause from which a problem follows: a failed site, a run, or another of the
+// candidates. The cause is "" for a symptom of a run, which is only omitted.
 func (v *view) causeOf(p Problem, candidates []*Problem) (string, relation) {
 	if p.Severity != policy.Critical { // a critical problem always needs an operator
 		for _, c := range candidates {
@@ -84,7 +87,8 @@ func (v *view) causeOf(p Problem, candidates []*Problem) (string, relation) {
 		}
 	}
 	for _, c := range candidates {
-		// Only a cause with a card can stand for other problems. The card of a run takes over that of the outage.
+		// Only a cause with a card can stand for other problems. The card of a run takes over that
+		// of the outage.
 		if v.isOutage(*c) && v.followsOutage(p, *c) || c.Follows == "" && !v.isOutage(*c) && v.follows(p, *c) {
 			return cmp.Or(c.Follows, c.Cause), consequence
 		}
@@ -96,7 +100,8 @@ func overlap(a, b []policy.SiteID) bool {
 	return slices.ContainsFunc(a, func(site policy.SiteID) bool { return slices.Contains(b, site) })
 }
 
-// predates reports whether a problem is known to have begun well before a time. Its cause must then be another.
+// predates reports whether a problem is known to have begun well before a time. Its cause must
+// then be another.
 func (p Problem) predates(t time.Time) bool { return !p.Since.IsZero() && t.Sub(p.Since) > sameFailure }
 
 // isAbout reports whether a problem is a fault of a database, or of its backups.
@@ -109,7 +114,8 @@ func (p Problem) stopsWrites(databases []string) bool {
 	return (p.Code == policy.AlarmPrimaryDown || p.Code == policy.AlarmNoWrites) && slices.Contains(databases, p.database)
 }
 
-// isSymptomOfRun reports whether a fault has begun during a planned run that causes such faults of its database.
+// isSymptomOfRun reports whether a fault has begun during a planned run that causes such faults of
+// its database.
 func (v *view) isSymptomOfRun(p Problem) bool {
 	backup := p.Code == policy.AlarmCopyFailing || p.Code == policy.AlarmCopyLate || p.Code == policy.AlarmCopyAtRisk
 	return slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
@@ -118,8 +124,8 @@ func (v *view) isSymptomOfRun(p Problem) bool {
 	})
 }
 
-// followsRun reports whether a run causes a problem, or is about to end it. The command that starts a
-// run must not be suggested again.
+// followsRun reports whether a run causes a problem, or is about to end it. The command that
+// starts a run must not be suggested again.
 func (v *view) followsRun(p Problem, r ActiveRun) bool {
 	if r.raises(p.Cause) {
 		return true
@@ -141,10 +147,12 @@ func (v *view) followsRun(p Problem, r ActiveRun) bool {
 	return r.Fenced && !older && slices.ContainsFunc(r.Databases, p.isAbout)
 }
 
-// isOutage reports whether a problem is that of the services that are down. The report of another node may have any code.
+// isOutage reports whether a problem is that of the services that are down. The report of another
+// node may have any code.
 func (v *view) isOutage(p Problem) bool { return p.Code == policy.AlarmServiceDown && len(v.down) > 0 }
 
-// followsOutage reports whether a problem is a cause of the outage of services, or follows from such a cause.
+// followsOutage reports whether a problem is a cause of the outage of services, or follows from
+// such a cause.
 func (v *view) followsOutage(p, outage Problem) bool {
 	if p.Severity == policy.Critical {
 		return p.stopsWrites(v.handledDatabases(outage))

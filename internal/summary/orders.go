@@ -186,7 +186,8 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 	return oneOfEach(list)
 }
 
-// adviseUndrain sets the next step for a pair that stays out of sync because the site of its replica is drained.
+// adviseUndrain sets the next step for a pair that stays out of sync because the site of its
+// replica is drained.
 func (v *view) adviseUndrain(p *Problem) {
 	if p.Code != policy.AlarmRunsAlone || len(p.dependsOn) != 1 {
 		return

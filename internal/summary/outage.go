@@ -81,12 +81,14 @@ func (v *view) noResponse(sites []policy.SiteID) string {
 	return after("", words.And(sites), fmt.Sprintf(" %s not respond to %s.", words.Plural(len(sites), "does", "do"), v.ownSite))
 }
 
-// firstDown returns the service whose outage the card explains. The name of a database says less than an application.
+// firstDown returns the service whose outage the card explains. The name of a database says less
+// than an application.
 func (v *view) firstDown() Service {
 	return v.down[max(0, slices.IndexFunc(v.down, func(s Service) bool { return s.unanswered && s.follows == nil }))]
 }
 
-// handledDatabases returns the databases without writes that the next step of the outage deals with.
+// handledDatabases returns the databases without writes that the next step of the outage deals
+// with.
 func (v *view) handledDatabases(outage Problem) []string {
 	switch first := v.firstDown(); {
 	case outage.run != nil:
@@ -97,7 +99,8 @@ func (v *view) handledDatabases(outage Problem) []string {
 	return nil
 }
 
-// outageCard completes the card of the services that are down. covered are the failed sites and databases behind them.
+// outageCard completes the card of the services that are down. covered are the failed sites and
+// databases behind them.
 func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 	reason, risk, advice := s.outageReason(s.firstDown()), s.lossOfFailover(p), p.caveat
 	var alike []string

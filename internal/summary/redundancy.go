@@ -9,8 +9,8 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// redundancyProblem reports the services that can't fail over automatically, unless failed sites explain that.
-// faults are the problems that nodes report.
+// redundancyProblem reports the services that can't fail over automatically, unless failed sites
+// explain that. faults are the problems that nodes report.
 func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []Problem) []Problem {
 	p := Problem{Code: policy.AlarmNoRedundancy, Cause: "redundancy", Severity: policy.Warning, Provisional: true}
 	var affected []Service
@@ -66,8 +66,8 @@ func (v *view) productionCells(s Service, metro policy.MetroID) []Cell {
 	})
 }
 
-// repairedMetro returns the metro to which services can return from a standby site, with two healthy
-// endpoints each. These may be drained. It is "" if there is no such metro, or no service.
+// repairedMetro returns the metro to which services can return from a standby site, with two
+// healthy endpoints each. These may be drained. It is "" if there is no such metro, or no service.
 func (v *view) repairedMetro(away []Service) policy.MetroID {
 	if len(away) == 0 || !v.decides() {
 		return ""
@@ -84,8 +84,8 @@ func (v *view) repairedMetro(away []Service) policy.MetroID {
 	return ""
 }
 
-// adviseFailback sets the next step before the failback to a repaired metro: the end of overrides and drains, the wait
-// for its data, or the failback.
+// adviseFailback sets the next step before the failback to a repaired metro: the end of overrides
+// and drains, the wait for its data, or the failback.
 func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, faults []Problem) {
 	repaired := fmt.Sprintf("The production sites in %s work again", metro)
 	for _, s := range away {
@@ -116,8 +116,8 @@ var hinderPlans = []policy.AlarmCode{
 	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmReplicaStopped, policy.AlarmLagUnknown, policy.AlarmRPOMissed,
 }
 
-// hindersFailback reports whether a planned run of services to a metro is in doubt: it must reach all
-// sites, and replicas and copies in that metro.
+// hindersFailback reports whether a planned run of services to a metro is in doubt: it must reach
+// all sites, and replicas and copies in that metro.
 func (v *view) hindersFailback(services []Service, metro policy.MetroID, faults []Problem) bool {
 	gone, _ := v.unreachableSites()
 	incomplete := slices.ContainsFunc(v.copiesFor(services, metro), func(c Copy) bool { return c.CompleteTo.IsZero() })

@@ -26,7 +26,8 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 }
 
 // overrideOutlastsMove reports whether a service has an override that stays in force after a
-// failover. A failover without quorum declares unreachable sites lost, which suspends their overrides.
+// failover. A failover without quorum declares unreachable sites lost, which suspends their
+// overrides.
 func (v *view) overrideOutlastsMove(s Service) bool {
 	return slices.ContainsFunc(v.Overrides, func(o policy.OverrideStatus) bool {
 		site := o.Override.Site

@@ -30,7 +30,8 @@ type ActiveRun struct {
 	Restores bool            `json:"restores,omitempty"` // it restores data from backups
 	Undoes   bool            `json:"undoes,omitempty"`   // it is rolling back
 
-	// Left is the time that the remaining steps took in the run Like, scaled to the size of the restores. Like is "" if there was no such run.
+	// Left is the time that the remaining steps took in the run Like, scaled to the size of the
+	// restores. Like is "" if there was no such run.
 	Left time.Duration `json:"left_ns,omitzero"`
 	Like string        `json:"like,omitempty"`
 }
@@ -82,7 +83,8 @@ func (s *screen) runCard(r ActiveRun) Card {
 	return c
 }
 
-// stepProblem returns the reasons for which a step waits as a sentence, without raw errors, and the first remedy.
+// stepProblem returns the reasons for which a step waits as a sentence, without raw errors, and
+// the first remedy.
 func stepProblem(reasons []words.Message) (problem, remedy string) {
 	const most = 3
 	var texts []string
@@ -111,7 +113,8 @@ func (r ActiveRun) timeLeft() string {
 	return fmt.Sprintf("Time left: about %s, if it has no more changes to copy than %s had.", left, r.Like)
 }
 
-// runEffect returns the state of the services that a run moves. covered are the problems that its card stands for.
+// runEffect returns the state of the services that a run moves. covered are the problems that its
+// card stands for.
 func (s *screen) runEffect(c *Card, r ActiveRun, covered []Problem) string {
 	if i := slices.IndexFunc(covered, s.isOutage); i >= 0 {
 		return covered[i].Title + words.Prefix(" since ", s.clock(covered[i].Since)) + "."
@@ -129,6 +132,6 @@ func (s *screen) runEffect(c *Card, r ActiveRun, covered []Problem) string {
 	return fmt.Sprintf("It blocks the writes of %s.", shorten(blocked))
 }
 
-// runCommand returns the command for the problems that the card of a run stands for. The card itself has none
-// while it shows a remedy.
+// runCommand returns the command for the problems that the card of a run stands for. The card
+// itself has none while it shows a remedy.
 func (c Card) runCommand() string { return cmp.Or(c.Command, "pharos plan status "+c.Run) }

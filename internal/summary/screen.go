@@ -175,7 +175,8 @@ func (s *screen) dataAtRisk(p Problem, covered []Problem) string {
 	return text
 }
 
-// missingFiles names the datasets that lack files of failed sites, with the earliest time; "" if there are none.
+// missingFiles names the datasets that lack files of failed sites, with the earliest time; "" if
+// there are none.
 func (s *screen) missingFiles(sites []policy.SiteID) (text string) {
 	for _, site := range sites {
 		var names []string
@@ -199,7 +200,8 @@ type sentence struct {
 	vital bool
 }
 
-// fit returns the lines of a card: all that are vital, and of the others the first ones for which there is room.
+// fit returns the lines of a card: all that are vital, and of the others the first ones for which
+// there is room.
 func fit(c Card, all ...sentence) []string {
 	height := func(text string) int { return (utf8.RuneCountInString(text) + cardColumns - 1) / cardColumns }
 	const age = "for 10m59s"

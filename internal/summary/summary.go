@@ -49,7 +49,8 @@ type Verdict struct {
 	next *policy.Order
 }
 
-// Next returns Command as an order. It is nil if there is none, or if the verdict repeats a problem.
+// Next returns Command as an order. It is nil if there is none, or if the verdict repeats a
+// problem.
 func (v Verdict) Next() *policy.Order { return v.next }
 
 // Problem is an alarm as operators see it: one cause, with all services that it affects. Its fields
@@ -68,7 +69,8 @@ type Problem struct {
 	Items []Item        `json:"items,omitempty"`
 	// Effects are the consequences of a failed site. They have no notifications of their own.
 	Effects []Effect `json:"effects,omitempty"`
-	// Follows is the cause of the problem or run whose card stands for it; "" if it has a card of its own.
+	// Follows is the cause of the problem or run whose card stands for it; "" if it has a card of
+	// its own.
 	Follows string `json:"follows,omitempty"`
 	Ack     *Ack   `json:"ack,omitempty"` // nil if nobody has acknowledged it, or only some of its items
 	Stage   int    `json:"-"`             // higher once the same problem has got worse
@@ -232,11 +234,12 @@ func (s Service) hasRole(site policy.SiteID) bool {
 // down reports whether the service fails for another reason than a planned run.
 func (s Service) down() bool { return s.unanswered || len(s.unwritable) > 0 }
 
-// Unreachable reports whether the service fails for this node, but may still serve at an unreachable site.
+// Unreachable reports whether the service fails for this node, but may still serve at an
+// unreachable site.
 func (s Service) Unreachable() bool { return len(s.cutOff) > 0 }
 
-// Unknown reports whether the state of a needed database is unknown, or an override is not checked, or the
-// service is answered with endpoints of unknown health, and with none that is up.
+// Unknown reports whether the state of a needed database is unknown, or an override is not
+// checked, or the service is answered with endpoints of unknown health, and with none that is up.
 func (s Service) Unknown() (unknown bool) {
 	if len(s.Unmeasured) > 0 || s.Unchecked != "" {
 		return true

@@ -139,7 +139,8 @@ func (p Problem) movesTraffic() bool {
 	return p.next != nil && !p.next.Clear && (p.next.Kind == policy.KindActiveMetro || p.next.Kind == policy.KindOverride)
 }
 
-// check returns the question to settle first about an outage while other sites are unreachable, or "".
+// check returns the question to settle first about an outage while other sites are unreachable, or
+// "".
 func (v *view) check() string {
 	if sites := v.cutOffSites(); len(sites) > 0 {
 		return fmt.Sprintf("Look at %s first: if only the links failed, %s users.", words.And(sites), words.Plural(len(sites), "it still serves", "they still serve"))

@@ -171,7 +171,8 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 	return list
 }
 
-// lastKnown returns the reason why the lag of a replica is unknown, its last lag, and the limit of its data loss.
+// lastKnown returns the reason why the lag of a replica is unknown, its last lag, and the limit of
+// its data loss.
 func (s *state) lastKnown(m lag.Member, crashUnsafe string) string {
 	text := "The lag is unknown" + words.Prefix(": ", string(m.Reason)) + "."
 	if m.LastLag != nil {

@@ -344,7 +344,8 @@ func (s *state) inActiveMetro(service policy.ServiceID, id policy.SiteID) bool {
 	})
 }
 
-// describeEffect adds the changed answers of a dry run to the form. clears reports that the order ends another.
+// describeEffect adds the changed answers of a dry run to the form. clears reports that the order
+// ends another.
 func (s *state) describeEffect(f *formData, p policy.Preview, clears bool) {
 	ttls := map[string]uint32{}
 	for _, svc := range s.Decision.Services {

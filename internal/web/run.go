@@ -328,8 +328,8 @@ func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData
 // ignoreDataLoss is the statement that stands for --break-glass data-loss.
 const ignoreDataLoss = "The data loss is unknown or larger than usual. I override the safety rule data-loss."
 
-// forecast returns the dry run of a run. If only the rule data-loss rejects an unplanned run, it returns the dry run
-// without that rule, and reports this.
+// forecast returns the dry run of a run. If only the rule data-loss rejects an unplanned run, it
+// returns the dry run without that rule, and reports this.
 func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (f plan.Forecast, ignored bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 50*time.Second) // a store can hang, and the server ends a response after a minute
 	defer cancel()

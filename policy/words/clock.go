@@ -27,8 +27,8 @@ func clock(t, now time.Time, layout string) string {
 
 var relativeTime = regexp.MustCompile(`^(\d{1,4}) ?([smhdw]|(?:second|minute|hour|day|week)s?) ago$`)
 
-// ParseTime reads a time in any form that Pharos prints, in UTC unless it has an offset. A time of day
-// without a date is its last occurrence. "2 hours ago" and "90m ago" count from now.
+// ParseTime reads a time in any form that Pharos prints, in UTC unless it has an offset. A time of
+// day without a date is its last occurrence. "2 hours ago" and "90m ago" count from now.
 func ParseTime(text string, now time.Time) (time.Time, error) {
 	text = strings.TrimSpace(text)
 	if m := relativeTime.FindStringSubmatch(text); m != nil {
@@ -58,7 +58,8 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		`or with an offset such as 2026-12-17T17:01:59+01:00, or "2 hours ago"`, text)
 }
 
-// lastOccurrence returns the last time until a limit that has the time of day of clock, in its zone.
+// lastOccurrence returns the last time until a limit that has the time of day of clock, in its
+// zone.
 func lastOccurrence(clock, limit time.Time) time.Time {
 	year, month, day := limit.In(clock.Location()).Date()
 	t := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), clock.Location())
