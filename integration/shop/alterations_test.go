@@ -67,7 +67,7 @@ var alterations = []struct {
 	}},
 
 	{"both-cities-lost", "a suggested command failed", judge.CommandFailed, func(r *judge.Record) {
-		r.Commands[slices.IndexFunc(r.Commands, func(c judge.Command) bool { return strings.Contains(c.Text, "pharos failback") })].Exit = 1
+		r.Commands[slices.IndexFunc(r.Commands, func(c judge.Command) bool { return strings.Contains(c.Text, "pharos failback to-remote --reason") })].Exit = 1
 	}},
 	{"both-cities-lost", "a suggested command caused the outage", judge.CommandWorse, func(r *judge.Record) {
 		off := r.Steps[0].At
