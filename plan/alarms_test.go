@@ -79,11 +79,11 @@ func TestAlarms(t *testing.T) {
 		},
 		{
 			name: "no replica", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
-			text: "city-a has no replica of it yet", command: "pharos plan status p-1",
+			text: "there is no replica of it yet at city-a; as soon as there is, return with", command: "pharos plan status p-1",
 		},
 		{
 			name: "former primary accepted writes", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
-			fenced: "city-a", text: "If remote is lost, run pharos failback p --unplanned", command: "pharos plan status p-1",
+			fenced: "city-a", text: "if remote is lost, run pharos failback p --unplanned", command: "pharos plan status p-1",
 		},
 		{name: "all are replicas", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1"})}, fenced: "city-a"},
 	} {

@@ -49,22 +49,22 @@ func (r records) unprotected(cfg Config, fenced func(database string) policy.Sit
 		}
 		fault := policy.Fault{
 			Title:  fmt.Sprintf("database %s runs at %s since %s", name, p.Site, p.Run),
-			Reason: fmt.Sprintf("%s has no replica of it yet", words.Join(p.Replaced, ", ")),
+			Reason: "there is no replica of it yet at " + words.And(p.Replaced),
 		}
-		text := "Once it has one, return with " + run.reverse().command()
+		text := "as soon as there is, return with " + run.reverse().command()
 		if !slices.Contains(run.promotedDatabases(), name) {
-			text = "A restore needs none: return with " + run.reverse().command()
+			text = "a restore needs none: return with " + run.reverse().command()
 		}
 		if run.inPlace() { // each of these commands would restore again
-			text = "The run waits for a rebuild"
+			text = "the run waits for a rebuild"
 			if run.State.Final() {
-				text = "Set up a new replica there"
+				text = "set up a new replica there"
 			}
 		} else if run.State.Final() {
-			text += ". For a new replica, run " + run.forReplicas()
+			text += "; for a new replica, run " + run.forReplicas()
 		}
 		if site := fenced(name); slices.Contains(p.Replaced, site) && !run.inPlace() {
-			text += fmt.Sprintf(". Writes were blocked at %s, which accepted them after its return. If %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
+			text += fmt.Sprintf("; writes were blocked at %s, which accepted them after its return; if %s is lost, run %s", site, p.Site, run.reverse().withoutSource())
 		}
 		fault.Detail = text // the first screen has no room for several commands
 		list = append(list, policy.AlarmStatus{
