@@ -166,16 +166,20 @@ func (x *execution) waited(step Step, now time.Time) bool {
 	return r != nil && now.Sub(r.Started) >= redirectTimeout
 }
 
-// otherAnswers describes the services that are not answered with the target.
+// otherAnswers describes the services that are not answered with the target, or only by an override.
 func (x *execution) otherAnswers(status policy.Status) []words.Message {
 	var list []words.Message
 	for _, id := range x.plan.Services {
 		names := answeredElsewhere(status, id, x.run.To)
-		if !x.run.Planned() && service(status, id).ActiveMetro == metro(status, x.run.To) { // a rescue only warns of overrides
+		active, target := service(status, id).ActiveMetro, metro(status, x.run.To)
+		if !x.run.Planned() && active == target { // a rescue only warns of overrides
 			names = slices.DeleteFunc(names, func(n policy.NameStatus) bool { return n.Override != "" })
 		}
-		if len(names) > 0 {
+		switch {
+		case len(names) > 0:
 			list = append(list, words.Plainf("%s is answered with %s", id, names[0].Answer))
+		case active != "" && active != target: // after the override, it would leave its data
+			list = append(list, words.Plainf("the active metro of %s is %s", id, active))
 		}
 	}
 	return abridge(list)

@@ -130,3 +130,28 @@ func TestChooseSiteInActiveMetro(t *testing.T) {
 		t.Errorf("found %+v, %v, expected an order for shop to city-b", ordered, err)
 	}
 }
+
+// TestOverrideToTheTargetIsNoRedirect has a service that would return to its source after the override.
+func TestOverrideToTheTargetIsNoRedirect(t *testing.T) {
+	status := policy.Status{
+		Sites:    []policy.SiteStatus{{Site: "city-a", Metro: "city"}, {Site: "remote", Metro: "far"}},
+		Services: []policy.ServiceStatus{answeredWith("shop", "city-a")},
+	}
+	status.Services[0].ActiveMetro, status.Services[0].Names[0].Override = "far", "service/shop"
+	for _, kind := range []Kind{Failback, Failover} {
+		var ordered Redirection
+		x := execution{plan: Plan{Services: []policy.ServiceID{"shop"}}, run: &Run{Request: Request{Kind: kind}, To: "city-a"}, cluster: Cluster{
+			State: func(context.Context) (policy.Status, error) { return status, nil },
+			Failover: func(_ context.Context, r Redirection) (policy.Preview, error) {
+				ordered = r
+				return policy.Preview{}, nil
+			},
+		}}
+		if c := x.step(StepRedirect).check(t.Context()); c.Met || c.Change != "fail over to metro city" {
+			t.Errorf("%s: found %+v, expected the move to metro city", kind, c)
+		}
+		if err := x.step(StepRedirect).apply(t.Context()); err != nil || ordered.To != "city-a" {
+			t.Errorf("%s: found %+v, %v, expected an order to city-a", kind, ordered, err)
+		}
+	}
+}

@@ -55,6 +55,12 @@ demo fail city-b
 demo fail remote
 city-a: override set www.shop.example --site city-b --reason "…"`,
 
+	"override-precedes-a-failback": `
+city-a: switchover to-remote --reason "…"
+city-a: override set www.shop.example --site city-a --reason "…"
+city-a: failback to-remote --reason "…"
+city-a: override clear www.shop.example`,
+
 	"drain-outlasts-a-failover": `
 city-a: drain site/city-b --reason "…"
 demo kill city-a city-b
