@@ -499,9 +499,16 @@ func TestVoidOrderStaysVoid(t *testing.T) {
 		t.Fatalf("%+v, %v", res, err)
 	}
 	c.all(t, addrB, "a1", "b1", "r1")
-	testkit.Until(t, "a1 reports its order", func() bool {
-		return slices.ContainsFunc(c["a1"].node.findings.alarms(), func(a policy.AlarmStatus) bool { return a.Cause == "entries/set-aside/a1" })
-	})
+	const setAside = "conflict/set-aside/a1"
+	reported := func() bool {
+		s := c["a1"].status().Summary
+		return slices.Contains(s.AlarmKeys(), setAside)
+	}
+	testkit.Until(t, "a1 reports its order", reported)
+	if _, err := c["a1"].order(policy.Order{Kind: policy.KindAck, Key: setAside}); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Until(t, "the acknowledgment ends the alarm", func() bool { return !reported() })
 	stop("a1")
 	c.start(t, "a1")
 	c["a1"].wantAnswer(addrB)

@@ -66,6 +66,9 @@ func causeOf(note cluster.Note) string {
 	if note.Kind == cluster.NoteRefused && !rejectsMessage(note) {
 		kind = "left-out"
 	}
+	if note.Kind == noteSetAside { // the acknowledgment of a conflict does not end with its alarm
+		return "conflict/" + kind + "/" + string(note.Node)
+	}
 	return "entries/" + kind + "/" + string(note.Node)
 }
 
@@ -122,6 +125,10 @@ func (f *findings) alarms() []policy.AlarmStatus {
 		if found.Kind == cluster.NoteDenied {
 			a.Code, a.Command = policy.AlarmEntriesDenied, "pharos cluster status"
 			a.Remedy = "if its roles have changed, reload on every node. Otherwise its key may be stolen: remove it from the configuration"
+		}
+		if found.Kind == noteSetAside {
+			a.Code, a.Command = policy.AlarmOrderConflict, "pharos audit list"
+			a.Remedy = "give the order again if it is still needed"
 		}
 		all = append(all, a)
 	}

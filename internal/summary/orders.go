@@ -178,6 +178,12 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			default:
 				p.Reporter = r.Node
 			}
+			if p.Code == policy.AlarmOrderConflict { // it reports a past event, so only an operator can end it
+				if ackOf(v.Status, p.Cause, p.Since) != nil {
+					continue
+				}
+				p.next = &policy.Order{Kind: policy.KindAck, Key: p.Cause}
+			}
 			v.adviseUndrain(&p)
 			v.adviseEndOfOrder(&p)
 			list = append(list, p)
