@@ -130,7 +130,7 @@ func (v *view) followsRun(p Problem, r ActiveRun) bool {
 	if r.raises(p.Cause) {
 		return true
 	}
-	if v.abandoned(r) || r.Undoes || v.siteState(*v.site(r.To)) == Unreachable {
+	if v.abandoned(r) || r.Undoes || v.isUnreachable(r.To) {
 		return false
 	}
 	explainsOutage := r.Rescues || r.Fenced && v.decides() // a fence can fail the health checks

@@ -135,7 +135,7 @@ func (s *screen) outageCard(c Card, p Problem, covered []Problem) Card {
 func (s *screen) newestCopy(database string) string {
 	var best Copy
 	for _, c := range s.copies {
-		if c.Name == database && c.Services == nil && s.siteState(*s.site(c.Site)) != Unreachable && c.CompleteTo.After(best.CompleteTo) {
+		if c.Name == database && c.Services == nil && !s.isUnreachable(c.Site) && c.CompleteTo.After(best.CompleteTo) {
 			best = c
 		}
 	}
@@ -176,7 +176,7 @@ func (s *screen) lossOfFailover(p Problem) string {
 	if p.next == nil || p.next.Kind != policy.KindActiveMetro || p.run != nil && !p.run.losesData() {
 		return ""
 	}
-	all := slices.DeleteFunc(s.copiesFor(s.down, p.next.Metro), func(c Copy) bool { return s.siteState(*s.site(c.Site)) == Unreachable })
+	all := slices.DeleteFunc(s.copiesFor(s.down, p.next.Metro), func(c Copy) bool { return s.isUnreachable(c.Site) })
 	slices.SortStableFunc(all, func(a, b Copy) int { return a.CompleteTo.Compare(b.CompleteTo) }) // the largest loss first
 	var copies []Copy
 	for _, c := range all {

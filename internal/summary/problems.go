@@ -464,7 +464,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	for _, s := range v.services {
 		for _, c := range s.Cells {
 			_, siteFails := failed[c.Site]
-			explained := siteFails || c.Answered || c.Own && v.siteState(*v.site(c.Site)) == Unreachable
+			explained := siteFails || c.Answered || c.Own && v.isUnreachable(c.Site)
 			if explained || s.follows != nil || c.State != Down || v.site(c.Site).Metro == s.Metro {
 				continue
 			}

@@ -31,7 +31,7 @@ func (v *view) rescueFailover(down []Service) *policy.Order {
 func (v *view) overrideOutlastsMove(s Service) bool {
 	return slices.ContainsFunc(v.Overrides, func(o policy.OverrideStatus) bool {
 		site := o.Override.Site
-		suspended := site != "" && !v.HasQuorum && v.siteState(*v.site(site)) == Unreachable
+		suspended := site != "" && !v.HasQuorum && v.isUnreachable(site)
 		return o.Key == s.override && !suspended
 	})
 }

@@ -92,6 +92,11 @@ func (v *view) siteState(s policy.SiteStatus) SiteState {
 	return Reachable
 }
 
+// isUnreachable reports whether no node of a voting site is reachable, and the site is not lost.
+func (v *view) isUnreachable(site policy.SiteID) bool {
+	return v.siteState(*v.site(site)) == Unreachable
+}
+
 func (v *view) siteList() []Site {
 	list := make([]Site, 0, len(v.Sites))
 	for _, s := range v.Sites {
@@ -198,7 +203,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 // cutOff returns the unreachable sites at which a service that fails for this node may still work.
 // It is nil if this node has evidence of the failure from a site that it reaches.
 func (v *view) cutOff(s Service) (sites []policy.SiteID) {
-	reachable := func(site policy.SiteID) bool { return v.siteState(*v.site(site)) != Unreachable }
+	reachable := func(site policy.SiteID) bool { return !v.isUnreachable(site) }
 	measured := func(d *policy.DatabaseStatus) bool {
 		// Without quorum, the other sites may have replaced the primary that this node measures.
 		return v.decides() && (len(d.Writes.Sites) == 0 || slices.ContainsFunc(d.Writes.Sites, reachable))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -101,17 +102,27 @@ func (v *view) downItem(s Service) Item {
 			}
 		}
 		// An order can send customers to an endpoint that has failed long before.
-		item.Since = latest(item.Since, s.failedOver)
-		for _, n := range s.status.Names {
-			item.Since = latest(item.Since, n.Changed)
-		}
+		item.Since = latest(item.Since, s.answeredSince())
 		return item
 	}
 	for _, d := range s.unwritable {
 		reason := writesText(d)
 		item.Text, item.Since = words.Clauses("; ", item.Text, reason.Text, reason.Remedy), latest(item.Since, d.Writes.Since)
+		// With its former answer, the service may have worked beside a primary that is only cut off.
+		if slices.ContainsFunc(d.Writes.Sites, v.isUnreachable) {
+			item.Since = latest(item.Since, s.answeredSince())
+		}
 	}
 	return item
+}
+
+// answeredSince returns the last change of the service's answers or metro; zero if there was none.
+func (s Service) answeredSince() time.Time {
+	since := s.failedOver
+	for _, n := range s.status.Names {
+		since = latest(since, n.Changed)
+	}
+	return since
 }
 
 // adviseWrites sets the next step for services whose endpoints work, but whose database does not.
