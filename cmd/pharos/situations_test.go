@@ -60,11 +60,11 @@ pharos drain site/city-b --reason "power maintenance"
 @site-drained edge-a runs.alone
 pharos undrain site/city-b
 pharos demo kill remote
-@remote-lost edge-a remote.is.down`,
+@remote-lost edge-a remote.is.unreachable`,
 
 	"sites": `
 pharos demo kill city-a
-@primary-site-lost edge-b city-a.is.down
+@primary-site-lost edge-b city-a.is.unreachable
 kill -QUIT $(head -1 $PHAROS_DATA_DIR/databases/city-b/data/postmaster.pid)
 @last-primary-down edge-b is.not.replaced`,
 
@@ -114,7 +114,7 @@ kill -STOP $(cat $PHAROS_DATA_DIR/edge-b/lock)
 kill -CONT $(cat $PHAROS_DATA_DIR/edge-b/lock)
 pharos demo revive city-b
 pharos demo kill city-b
-@replica-site-lost edge-a city-b.is.down`,
+@replica-site-lost edge-a city-b.is.unreachable`,
 
 	"runs": `
 pharos switchover to-remote --reason "CHG-204: power maintenance"

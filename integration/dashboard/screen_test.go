@@ -36,7 +36,7 @@ func TestFirstScreen(t *testing.T) {
 	const cause = `[id="problem/site/city-a"]`
 	lost := []string{"#verdict h2", "#loss", cause + " h3", cause + " .command"}
 	b.folds(cause, "Neither its nodes nor its endpoints respond")
-	b.shows(cause, "city-a is down")
+	b.shows(cause, "city-a is unreachable")
 	b.shows("#verdict", "All 40 services are up, ")
 	b.firstScreen("40-lost", lost...)
 	d.write("pharos.yaml", one)
@@ -44,7 +44,7 @@ func TestFirstScreen(t *testing.T) {
 	d.pharos("reload", "--node", "edge-b")
 	d.until("the other services are gone", func() bool { return eval[int](b, "rows.children.length") == 40-more })
 	b.folds(cause, "Neither its nodes nor its endpoints respond")
-	b.shows(cause, "city-a is down")
+	b.shows(cause, "city-a is unreachable")
 	d.until("both nodes have the configuration", func() bool { return !strings.Contains(b.text("#problems"), "different") })
 	b.firstScreen("1-lost", lost...)
 }

@@ -32,6 +32,7 @@ var (
 	shopUnreachable = regexp.MustCompile(`(?m)^\S (shop is|All \d+ services are) unreachable\b`)
 	// A row of the table of sites, or a sentence.
 	siteUnreachable = regexp.MustCompile(`(?m)(?:^  (\S+)  .*  |(?:^\S |[.:;] |^  )(\S+(?: and \S+)?) (?:is|are) )unreachable`)
+	siteDown        = regexp.MustCompile(`(?m)^\S (\S+) is down\b`)
 	downFor         = regexp.MustCompile(`(?m)^\S (?:shop is|All \d+ services are) down\b.*  for (\S+)$`)
 	overridden      = regexp.MustCompile(`(?m)^  shop  .*  override by `)
 
@@ -67,6 +68,11 @@ func (v view) falseStatements() (found []string) {
 			if slices.Contains(sites, site) && v.world.reaches(v.site, site) {
 				found = append(found, fmt.Sprintf("it calls %s unreachable, but has contact with it", site))
 			}
+		}
+	}
+	for _, m := range siteDown.FindAllStringSubmatch(v.screen, -1) {
+		if slices.Contains(sites, m[1]) && !v.world.killed(m[1]) {
+			found = append(found, fmt.Sprintf("it calls %s down, but that site runs", m[1]))
 		}
 	}
 	if m := downFor.FindStringSubmatch(v.screen); m != nil && !v.served {
@@ -138,6 +144,7 @@ func TestJudgeFindsFalseStatements(t *testing.T) {
 		{view{screen: down, failing: 9 * time.Second}, ""},
 		{view{screen: down, failing: 4 * time.Second}, "it says down for 9s"},
 		{view{screen: "! city-b and remote are unreachable\n", world: cutOff}, "it calls city-b unreachable"},
+		{view{screen: "! remote is down  for 4s\n", world: cutOff}, "it calls remote down"},
 		{view{screen: "! No failover\n   is behind.\n"}, "an empty name"},
 		{view{screen: down, served: true}, "it says down"},
 		{view{screen: unreachable + table, answer: "127.0.3.1", served: true, world: cutOff}, ""},

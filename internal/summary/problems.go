@@ -72,8 +72,8 @@ func (v *view) failedSites() map[policy.SiteID]siteFailure {
 			failed[s.Site] = siteFailure{fmt.Sprintf("%s is down", s.Site), fmt.Sprintf("Its requirement %s fails.", words.And(parts)), since}
 		case Unreachable:
 			if all > 0 && down == all {
-				state := either(slices.Contains(v.cutOffSites(), s.Site), "unreachable", "down") // it may still serve
-				failed[s.Site] = siteFailure{fmt.Sprintf("%s is %s", s.Site, state), "Neither its nodes nor its endpoints respond.", latest(since, s.UnreachableSince)}
+				// It may only be cut off.
+				failed[s.Site] = siteFailure{fmt.Sprintf("%s is unreachable", s.Site), "Neither its nodes nor its endpoints respond.", latest(since, s.UnreachableSince)}
 			}
 		default:
 			if all > 1 && down == all {

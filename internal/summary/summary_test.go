@@ -348,7 +348,7 @@ func TestUnreachableSite(t *testing.T) {
 
 // The same problem of a site gets worse if its endpoints fail, and even worse if its nodes do, too.
 func TestStagesOfSite(t *testing.T) {
-	for stage, title := range []string{"city-a does not respond", "All 2 endpoints in city-a are down", "city-a is down"} {
+	for stage, title := range []string{"city-a does not respond", "All 2 endpoints in city-a are down", "city-a is unreachable"} {
 		st := threeSites(2)
 		answerWith(&st, 1)
 		if stage != 1 {

@@ -27,7 +27,7 @@ func TestSharedAddressAtFailedSite(t *testing.T) {
 	if shared.Note != "no redundancy" || !slices.Equal(shared.Answered, []policy.SiteID{"city-b"}) {
 		t.Errorf("service: %+v", shared)
 	}
-	if len(s.Problems) != 1 || s.Problems[0].Title != "city-a is down" {
+	if len(s.Problems) != 1 || s.Problems[0].Title != "city-a is unreachable" {
 		t.Errorf("problems: %+v", s.Problems)
 	}
 }
