@@ -57,13 +57,15 @@ func (v *view) abandoned(r ActiveRun) bool { return slices.Contains(v.stopped, R
 // runCard returns the card of a run.
 func (s *screen) runCard(r ActiveRun) Card {
 	c := Card{Cause: RunCause(r.ID), Run: r.ID, Level: policy.Warning, Since: r.Started, Title: r.Title + ": " + r.Step}
+	covered := s.cover(&c)
 	problem, remedy := stepProblem(r.Problems)
+	problem = after(either(r.Paused || r.Undoes || s.abandoned(r), "Reason: ", "Waiting: "), problem, ".")
 	resume := "pharos plan resume " + r.ID
 	var state string
 	switch {
 	case r.Asks:
 		c.Title, c.Command, problem = r.Title+" waits for a confirmation", resume, ""
-		state = "It does not continue until an operator answers. The command shows the question."
+		state = "It does not continue until an operator answers. The command asks; Ctrl-C there means no."
 	case s.abandoned(r):
 		c.Title, c.Command = r.Title+" has stopped in "+r.Step, resume
 		state = "No node at its target can continue it. The command continues it on this node."
@@ -78,12 +80,16 @@ func (s *screen) runCard(r ActiveRun) Card {
 	if r.Undoes && !r.Asks && !s.abandoned(r) {
 		c.Title = r.Title + " is being undone"
 	}
-	effect := s.runEffect(&c, r, s.cover(&c))
+	if i := slices.IndexFunc(covered, func(p Problem) bool { return p.Code == policy.AlarmRunStuck }); i >= 0 {
+		c.Title, c.Command = r.Title+" can't be undone", covered[i].Command
+		state, remedy = covered[i].Advice, covered[i].Advice
+	}
+	effect := s.runEffect(&c, r, covered)
 	c.Lines = fit(c, sentence{effect, true}, sentence{problem, true}, sentence{state, c.Command == resume || remedy != ""})
 	return c
 }
 
-// stepProblem returns the reasons for which a step waits as a sentence, without raw errors, and
+// stepProblem returns the reasons for which a step waits as one line, without raw errors, and
 // the first remedy.
 func stepProblem(reasons []words.Message) (problem, remedy string) {
 	const most = 3
@@ -94,7 +100,7 @@ func stepProblem(reasons []words.Message) (problem, remedy string) {
 	if texts = words.Unique(texts); len(texts) > most {
 		texts = append(texts[:most], fmt.Sprintf("%d more", len(texts)-most))
 	}
-	return after("", strings.Join(texts, "; "), "."), remedy
+	return strings.Join(texts, "; "), remedy
 }
 
 // timeLeft returns the estimate of the run as a sentence, with its basis.

@@ -104,6 +104,8 @@ func runSteps(r plan.Run) (list []runStepData) {
 		mark, result := cmp.Or(stepMarks[step.Result], "warning"), cmp.Or(step.Result, "in progress")
 		row := runStepData{Mark: mark, Step: string(step.Step), Result: result, Text: cmp.Or(step.Evidence, stepGoals[step.Step])}
 		switch {
+		case step.Step == r.Step && step.Result == "" && r.Problem != "" && r.Moved.IsZero(): // its card has the reasons
+			row.Text, row.Evidence, row.Error = stepGoals[step.Step], words.Briefs(r.Messages()), words.Errors(r.Messages())
 		case step.Step == r.Step && step.Result == "" && r.Problem != "":
 			row.Text, row.Error = cmp.Or(words.Briefs(r.Messages()), stepGoals[step.Step]), words.Errors(r.Messages())
 		case step.Result != "ok" && step.Result != "": // its evidence can have raw errors
