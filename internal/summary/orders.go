@@ -51,7 +51,7 @@ func (v *view) overrideProblem(o policy.OverrideStatus) Problem {
 		}
 		services = append(services, s)
 		works = works && !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Answered && c.State != Up })
-		fallback = fallback && v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
+		fallback = fallback && v.worksWithoutOverride(s)
 	}
 	p := Problem{Code: policy.AlarmOrderExpiring, Cause: "order/override/" + o.Key, Severity: policy.Warning, Since: o.Given, Command: explain(services)}
 	// A name without a service has no health checks.
@@ -219,9 +219,7 @@ func (v *view) adviseEndOfOrder(p *Problem) {
 			target = plan.From
 		}
 		atTarget := func(site policy.SiteID) bool { return v.site(site).Metro == target }
-		// Without a healthy endpoint, the override may be all that serves customers.
-		fallback := v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
-		if s.override != "" && fallback && !slices.ContainsFunc(s.Answered, atTarget) {
+		if s.override != "" && v.worksWithoutOverride(s) && !slices.ContainsFunc(s.Answered, atTarget) {
 			p.Advice = "An override prevents the run. End it when it is no longer needed."
 			p.next = &policy.Order{Kind: policy.KindOverride, Key: s.override, Clear: true}
 			return
@@ -232,6 +230,26 @@ func (v *view) adviseEndOfOrder(p *Problem) {
 			return
 		}
 	}
+}
+
+// worksWithoutOverride reports whether automation would answer a service with a healthy endpoint.
+// Otherwise, its override may be all that serves customers.
+func (v *view) worksWithoutOverride(s Service) bool {
+	return v.decides() && v.inMetro(s, func(c Cell) bool { return c.State == Up })
+}
+
+// endOfOverride returns the order that ends the override with a key. If the service would then
+// fail, obstacle says so, and next is the end of a drain that repairs this, or nil.
+func (v *view) endOfOverride(s Service, key string) (next *policy.Order, obstacle string) {
+	if v.worksWithoutOverride(s) {
+		return &policy.Order{Kind: policy.KindOverride, Key: key, Clear: true}, ""
+	}
+	for _, c := range s.Cells {
+		if c.drain != nil && c.healthy && v.site(c.Site).Metro == s.Metro {
+			return undrain(c.drain), fmt.Sprintf("Keep the override while %s is drained. %s", c.Site, endDrain)
+		}
+	}
+	return nil, fmt.Sprintf("Keep the override: no endpoint in metro %s is known to be up.", s.Metro)
 }
 
 const endDrain = "End the drain when that work is done."

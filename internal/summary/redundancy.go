@@ -45,18 +45,27 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []
 		p.Title = p.Items[0].Name + " has no redundancy"
 	}
 	p.Command = explain(affected)
-	away := slices.DeleteFunc(slices.Clone(affected), func(s Service) bool { return !v.isAway(s) })
-	switch metro := v.repairedMetro(away); {
-	case metro != "":
-		v.adviseFailback(&p, away, metro, faults)
-	case len(drains) > 0 && !slices.Contains(drains, nil):
+	if len(drains) > 0 && !slices.Contains(drains, nil) {
 		p.Advice, p.next = endDrain, undrain(drains[0])
 	}
+	v.adviseFailback(&p, affected, faults)
 	return []Problem{p}
 }
 
-// isAway reports whether the active metro of a service has none of its production sites.
-func (v *view) isAway(s Service) bool { return len(v.productionCells(s, s.Metro)) == 0 }
+// isAway reports whether a service has a metro to fail back to.
+func (v *view) isAway(s Service) bool {
+	return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.isHome(s, v.site(c.Site).Metro) })
+}
+
+// isHome reports whether a service has left a metro for one with fewer production endpoints.
+func (v *view) isHome(s Service, metro policy.MetroID) bool {
+	if metro == s.Metro || s.follows != nil {
+		return false
+	}
+	here := len(v.productionCells(s, s.Metro))
+	hasLeft := here == 0 || !s.failedOver.IsZero()
+	return hasLeft && len(v.productionCells(s, metro)) > here
+}
 
 // productionCells returns the endpoints of a service at the production sites of a metro.
 func (v *view) productionCells(s Service, metro policy.MetroID) []Cell {
@@ -66,32 +75,45 @@ func (v *view) productionCells(s Service, metro policy.MetroID) []Cell {
 	})
 }
 
-// repairedMetro returns the metro to which services can return from a standby site, with two
-// healthy endpoints each. These may be drained. It is "" if there is no such metro, or no service.
+// repairedMetro returns the metro to which services can fail back, or "". Each service has two
+// healthy endpoints there, or its only endpoint there is healthy. These may be drained.
 func (v *view) repairedMetro(away []Service) policy.MetroID {
 	if len(away) == 0 || !v.decides() {
 		return ""
 	}
 	broken := func(c Cell) bool {
-		return !c.healthy || c.State == Lost || v.siteState(*v.site(c.Site)) == Unreachable
+		return !c.healthy || c.State == Lost || v.isUnreachable(c.Site)
 	}
 	for _, metro := range v.metros() {
-		bare := func(s Service) bool { return len(slices.DeleteFunc(v.productionCells(s, metro), broken)) < 2 }
-		if !slices.ContainsFunc(away, bare) {
+		unready := func(s Service) bool {
+			cells := v.productionCells(s, metro)
+			needed := min(len(cells), 2)
+			return !v.isHome(s, metro) || len(slices.DeleteFunc(cells, broken)) < needed
+		}
+		if !slices.ContainsFunc(away, unready) {
 			return metro
 		}
 	}
 	return ""
 }
 
-// adviseFailback sets the next step before the failback to a repaired metro: the end of overrides
-// and drains, the wait for its data, or the failback.
-func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, faults []Problem) {
+// adviseFailback sets the next step if some of the services can fail back: the end of overrides
+// and drains, the wait for their data, or the failback.
+func (v *view) adviseFailback(p *Problem, services []Service, faults []Problem) {
+	away := slices.DeleteFunc(slices.Clone(services), func(s Service) bool { return !v.isAway(s) })
+	metro := v.repairedMetro(away)
+	if metro == "" {
+		return
+	}
 	repaired := fmt.Sprintf("The production sites in %s work again", metro)
 	for _, s := range away {
-		if s.override != "" {
-			p.Advice = fmt.Sprintf("%s, but %s is overridden. End the override, then fail back.", repaired, s.Service)
-			p.next = &policy.Order{Kind: policy.KindOverride, Key: s.override, Clear: true}
+		elsewhere := func(site policy.SiteID) bool { return v.site(site).Metro != metro }
+		answeredAtHome := len(s.Answered) > 0 && !slices.ContainsFunc(s.Answered, elsewhere)
+		// An override to that metro can stay for the failback, if its end would cause an outage.
+		if s.override != "" && (v.worksWithoutOverride(s) || !answeredAtHome) {
+			next, obstacle := v.endOfOverride(s, s.override)
+			p.Advice = fmt.Sprintf("%s, but %s is overridden. %s", repaired, s.Service, cmp.Or(obstacle, "End the override, then fail back."))
+			p.next = next
 			return
 		}
 		for _, c := range v.productionCells(s, metro) {
@@ -105,7 +127,7 @@ func (v *view) adviseFailback(p *Problem, away []Service, metro policy.MetroID, 
 	order := v.failover(away, metro)
 	p.Advice = repaired + ". Fail back once their data is up to date."
 	if run := Planned(v.Services, order.Key, metro); run != nil && v.hindersFailback(away, metro, faults) {
-		p.Command = run.DryRunCommand()
+		p.Command, p.next = run.DryRunCommand(), nil
 		return
 	}
 	p.next = order

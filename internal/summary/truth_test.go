@@ -169,6 +169,17 @@ func TestOutageCountsFromTheAnswer(t *testing.T) {
 	}
 }
 
+func TestOutageOfACutOffPrimaryCountsFromTheAnswer(t *testing.T) {
+	st, ordered := threeSites(1), noon.Add(-4*time.Second)
+	cutOff(&st, "city-b")
+	st.Services[0].Names[0].Changed = ordered
+	silent := policy.Writes{State: policy.PrimarySilent, Sites: []policy.SiteID{"city-b"}, Since: noon.Add(-time.Minute)}
+	own := NodeReport{Databases: []policy.DatabaseStatus{{Database: "orders", NeededBy: []policy.ServiceID{"s000"}, Writes: silent}}}
+	if since := New(st, []NodeReport{own}).Verdict.Since; !since.Equal(ordered) {
+		t.Errorf("the outage lasts since %v, expected %v", since, ordered)
+	}
+}
+
 func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 	st := atRemote(1)
 	wantOnScreen(t, screenOf(st, NodeReport{}), `→ pharos failback to-remote --reason`)
@@ -244,7 +255,7 @@ func TestCardOfARunHasAllReasonsAndTheRemedy(t *testing.T) {
 		{Text: "invoices: node app-r is unreachable", Remedy: "start that node"},
 	}}
 	const reasons = "uploads: the restore fails; invoices: node app-r is unreachable."
-	if diff := cmp.Diff([]string{reasons, "Start that node."}, New(threeSites(1), []NodeReport{{Runs: []ActiveRun{run}}}).Cards[0].Lines); diff != "" {
+	if diff := cmp.Diff([]string{"Waiting: " + reasons, "Start that node."}, New(threeSites(1), []NodeReport{{Runs: []ActiveRun{run}}}).Cards[0].Lines); diff != "" {
 		t.Errorf("the lines (-want +found):\n%s", diff)
 	}
 	run.Paused = true
@@ -254,4 +265,55 @@ func TestCardOfARunHasAllReasonsAndTheRemedy(t *testing.T) {
 func TestEndedWarningHasNoCommand(t *testing.T) {
 	ended := policy.AlarmStatus{Code: policy.AlarmRPOMissed, Cause: "x", Ending: true, Command: "pharos databases"}
 	wantOnScreen(t, screenOf(threeSites(1), NodeReport{Faults: []policy.AlarmStatus{ended}}), "That has ended.", "!→")
+}
+
+func TestOverrideThatMayBeAllThatServesIsKept(t *testing.T) {
+	st := threeSites(1)
+	n := &st.Services[0].Names[0]
+	n.A, n.Override = []string{"192.0.2.99"}, "service/s000"
+	fail(&st, "city-a", "503")
+	drain(&st, 1)
+	wantOnScreen(t, screenOf(st, NodeReport{}), "Keep the override while city-b is drained.", "→ pharos undrain site/city-b", "!override clear")
+	fail(&st, "city-b", "503")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "no endpoint in metro city is known to be up", "→ pharos explain", "!override clear")
+	n.A = []string{"10.1.0.0", "192.0.2.99"}
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is overridden, not checked", "!s000 is down", "!override clear")
+
+	st = atRemote(1)
+	fail(&st, "remote", "503")
+	n = &st.Services[0].Names[0]
+	n.A, n.Override = []string{"10.1.0.0"}, "service/s000"
+	wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos failback to-remote", "!override clear")
+	n.A = []string{"192.0.2.99"}
+	wantOnScreen(t, screenOf(st, NodeReport{}), "no endpoint in metro far is known to be up", "!→ pharos failback", "!override clear")
+}
+
+func TestFailbackIsOfferedInOtherLayouts(t *testing.T) {
+	st := atRemote(1) // the remote site has the default role
+	st.Sites[2].Role = policy.Production
+	wantOnScreen(t, screenOf(st, NodeReport{}), "!failback")
+	st.Services[0].MovedBy.Given = noon
+	wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos failback to-remote --reason")
+
+	st = atRemote(1) // there is only one production site
+	st.Services[0].Endpoints = st.Services[0].Endpoints[1:]
+	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is up\n", "→ pharos failback to-remote --reason")
+	st.Services[0].Plan = policy.Plan{}
+	wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos redirect --all --to city")
+	fail(&st, "city-b", "503")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "!Fail back")
+}
+
+func TestSiteThatMayOnlyBeCutOffIsNotDown(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "remote", "timeout")
+	cutOff(&st, "remote")
+	wantOnScreen(t, screenOf(st, NodeReport{}), "remote is unreachable\n", "!is down")
+}
+
+func TestStuckRollbackIsNoProgress(t *testing.T) {
+	run := ActiveRun{ID: "p-1", Title: "Switchover", To: "remote", Undoes: true}
+	stuck := policy.AlarmStatus{Code: policy.AlarmRunStuck, Cause: RunCause("p-1"), Shared: true, Remedy: "repair the cause", Command: "pharos plan status p-1"}
+	own := NodeReport{Runs: []ActiveRun{run}, Faults: []policy.AlarmStatus{stuck}}
+	wantOnScreen(t, screenOf(threeSites(1), own), "Switchover can't be undone\n", "Repair the cause.", "!--watch")
 }

@@ -38,7 +38,7 @@ func (v *view) verdict(s Summary) Verdict {
 	}
 	switch {
 	case len(unchecked) > 0:
-		out = uncheckedOverride(unchecked, unknown)
+		out = v.uncheckedOverride(unchecked, unknown)
 	case len(unknown) > 0:
 		out.Level, out.Up, out.Title = policy.Warning, false, fmt.Sprintf("The health of %s is unknown", shorten(unknown))
 		if i := slices.IndexFunc(v.services, func(s Service) bool { return len(s.Unmeasured) > 0 }); i >= 0 {
@@ -55,6 +55,11 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Title += ", without redundancy"
 	case bare > 0:
 		out.Title += fmt.Sprintf(", %d without redundancy", bare)
+	case len(v.runs) == 0: // with one production site, no lack of redundancy leads to the failback
+		var failback Problem
+		v.adviseFailback(&failback, v.services, s.Problems)
+		v.addCommand(&failback)
+		out.Text, out.Command = addSentence(out.Text, failback.Advice), failback.Command
 	}
 	if len(s.Problems) > 0 {
 		out.Level = policy.Warning
@@ -64,7 +69,7 @@ func (v *view) verdict(s Summary) Verdict {
 
 // uncheckedOverride returns the verdict while no health check covers an override. That is no
 // alarm: an operator has given the order. unknown are the other services of unknown health.
-func uncheckedOverride(list []Service, unknown []string) Verdict {
+func (v *view) uncheckedOverride(list []Service, unknown []string) Verdict {
 	names, first := words.Each(list, func(s Service) string { return string(s.Service) }), list[0]
 	var text string
 	switch {
@@ -75,15 +80,22 @@ func uncheckedOverride(list []Service, unknown []string) Verdict {
 	default:
 		text = fmt.Sprintf("%s is answered from another metro than its database, and no check covers its writes there.", first.Service)
 	}
-	text += " Test it yourself, and end the override when it is no longer needed."
-	end := policy.Order{Kind: policy.KindOverride, Key: first.Unchecked, Clear: true}
-	return Verdict{
+	next, obstacle := v.endOfOverride(first, first.Unchecked)
+	advice := "Test it yourself, and end the override when it is no longer needed."
+	if obstacle != "" {
+		advice = "Test it yourself. " + obstacle
+	}
+	out := Verdict{
 		Level:   policy.Warning,
 		Title:   fmt.Sprintf("%s %s overridden, not checked", shorten(names), words.Plural(len(names), "is", "are")),
-		Text:    addSentence(text, after("The health of ", shorten(unknown), " is unknown.")),
-		Command: Describe(end).Command,
-		next:    &end,
+		Text:    words.Clauses(" ", text, advice, after("The health of ", shorten(unknown), " is unknown.")),
+		Command: explain(list),
+		next:    next,
 	}
+	if next != nil {
+		out.Command = Describe(*next).Command
+	}
+	return out
 }
 
 // blockedWrites returns the verdict while a planned run blocks the writes of services. That is no

@@ -229,7 +229,7 @@ func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
 	inMetro := func(site policy.SiteID) bool { return v.site(site).Metro == s.Metro }
 	endpoints := s.status.Endpoints
 	for _, address := range slices.Concat(n.A, n.AAAA) {
-		switch i := slices.IndexFunc(endpoints, func(ep policy.EndpointStatus) bool { return slices.Contains(ep.Addresses, address) }); {
+		switch i := endpointWith(s.status, address); {
 		case i < 0:
 			s.Unchecked, s.Unlisted = n.Override, words.Unique(append(s.Unlisted, address))
 		case s.follows != nil && !slices.ContainsFunc(endpoints[i].Sites, s.hasRole): // its check ignores the role of the member
@@ -243,7 +243,8 @@ func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
 func (v *view) clock(t time.Time) string  { return words.Clock(t, v.Now) }
 func (v *view) minute(t time.Time) string { return words.Minute(t, v.Now) }
 
-// markAnswered marks the endpoints that a name is answered with, and reports whether all of them are down.
+// markAnswered marks the endpoints that a name is answered with, and reports whether all its
+// addresses are known to be down.
 func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.NameStatus) bool {
 	answered, bad, cell := 0, 0, 0
 	for e := range s.Endpoints {
@@ -269,7 +270,13 @@ func (v *view) markAnswered(out *Service, s *policy.ServiceStatus, n policy.Name
 			}
 		}
 	}
-	return answered > 0 && bad == answered
+	unlisted := func(address string) bool { return n.Override != "" && endpointWith(s, address) < 0 }
+	return answered > 0 && bad == answered && !slices.ContainsFunc(n.A, unlisted)
+}
+
+// endpointWith returns the index of the endpoint with an address, or -1.
+func endpointWith(s *policy.ServiceStatus, address string) int {
+	return slices.IndexFunc(s.Endpoints, func(ep policy.EndpointStatus) bool { return slices.Contains(ep.Addresses, address) })
 }
 
 // cell returns the state of an endpoint at one of its sites.
