@@ -73,13 +73,25 @@ func (a *app) checkStatus(ctx context.Context) error {
 	level, title := s.Verdict.Level, s.Verdict.Title
 	inDoubt := slices.ContainsFunc(s.Services, summary.Service.Unknown) // the verdict says so
 	if len(s.Problems) > 0 && !level.Above(s.Problems[0].Severity) && !inDoubt {
-		level, title = s.Problems[0].Severity, s.Problems[0].Title
+		level, title = s.Problems[0].Severity, checkTitle(s.Problems[0])
 	}
 	line(fmt.Sprintf("PHAROS %s: %s", strings.ToUpper(string(level)), title))
 	for _, p := range s.Problems {
-		line(fmt.Sprintf("%s: %s%s", p.Severity, p.Title, words.Prefix(". ", p.Check)+words.Prefix(" → ", p.Command)))
+		next := words.Prefix(". ", p.Check) + words.Prefix(" → ", p.Command)
+		if p.Ending {
+			next = ""
+		}
+		line(fmt.Sprintf("%s: %s%s", p.Severity, checkTitle(p), next))
 	}
 	return printedError{map[policy.Severity]int{policy.Warning: 1, policy.Critical: 2}[level]}
+}
+
+// checkTitle returns the title of a problem for status --check.
+func checkTitle(p summary.Problem) string {
+	if p.Ending {
+		return p.Title + " (that has ended)"
+	}
+	return p.Title
 }
 
 // watchStatus refreshes the page until ctx ends. If the node does not answer, it shows the error

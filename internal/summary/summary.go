@@ -79,7 +79,8 @@ type Problem struct {
 	Reporter policy.NodeID `json:"-"` // the only node that can report the problem; "" if there is none
 	// Provisional is set if the problem can be the first sign of a site's failure.
 	Provisional bool `json:"-"`
-	Ending      bool `json:"-"`
+	// Ending is set if the fault is gone, and the problem only stays in case it returns.
+	Ending bool `json:"ending,omitempty"`
 
 	explains  []policy.SiteID // the failed sites that it reports
 	dependsOn []policy.SiteID // see policy.AlarmStatus
