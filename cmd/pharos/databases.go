@@ -72,8 +72,17 @@ func (p *page) databaseSection(all []lag.Status, now time.Time) {
 		p.linef("  %d of %d ok. See 'pharos databases'.", len(all)-len(shown), len(all))
 	}
 	if len(shown) > 0 {
-		p.databases(shown[:min(len(shown), most)], now, "  ")
+		p.databases(words.Each(shown[:min(len(shown), most)], withoutRawErrors), now, "  ")
 	}
+}
+
+// withoutRawErrors returns a database without the errors that have stopped its replicas.
+func withoutRawErrors(d lag.Status) lag.Status {
+	d.Members = slices.Clone(d.Members)
+	for i := range d.Members {
+		d.Members[i].StoppedError = ""
+	}
+	return d
 }
 
 func (p *page) databases(list []lag.Status, now time.Time, indent string) {
