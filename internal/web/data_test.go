@@ -36,7 +36,7 @@ func TestVerdictStatesTheDataLoss(t *testing.T) {
 			b.status.Failovers = []promotion.Overview{{Status: promotion.Status{Database: "shopdb", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}}
 		}, "none of shopdb at city-b, 30s of photos at nas-b"},
 		"source lost":  {func(b *fixed) { b.status.Summary.Sites[0].State = summary.Unreachable }, "changes of shopdb after 11:59:58 UTC, changes of photos after 11:59:30 UTC"},
-		"target lost":  {func(b *fixed) { b.status.Summary.Sites[1].State = summary.SiteLost }, "shopdb has no reachable copy, photos has no reachable copy"},
+		"target lost":  {func(b *fixed) { b.status.Summary.Sites[1].State = summary.SiteLost }, "shopdb has no copy at a site in service, photos has no copy at a site in service"},
 		"never copied": {func(b *fixed) { b.datasets[0].CompleteTo = time.Time{} }, "1.0s of shopdb at city-b, unknown for photos"},
 		"older copy is left": {func(b *fixed) {
 			b.status.Summary.Sites[1].State, b.status.Databases = summary.Unreachable, nil

@@ -47,7 +47,7 @@ func (s *state) losses() []lossData {
 func (s *state) loss(c dataCopy) lossData {
 	switch {
 	case s.gone(c.to):
-		return lossData{"", c.name, "has no reachable copy"}
+		return lossData{"", c.name, "has no copy at a site in service"}
 	case c.rpo != nil && (!s.gone(c.from) || c.complete.IsZero()):
 		return lossData{c.format(*c.rpo) + " of", c.name, "at " + c.target}
 	case c.complete.IsZero():
