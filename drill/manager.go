@@ -244,7 +244,7 @@ func (c Config) endReason(r plan.Run, command policy.Entry, runs []plan.Run) err
 		return fmt.Errorf("ended by %s", command.Author)
 	}
 	if run := cmp.Or(c.Find(r.Plan), &Plan{Name: r.Plan}).realRun(runs, r.Started); run != nil {
-		return fmt.Errorf("ended by %s %s", run.Kind, run.ID)
+		return fmt.Errorf("ended by %s %s", run.Verb(), run.ID)
 	}
 	return nil
 }

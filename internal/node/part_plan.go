@@ -76,7 +76,7 @@ func (n *Node) StartGroup(ctx context.Context, q plan.Request) (plan.GroupRun, e
 	}
 	g, err := n.plans.StartGroup(ctx, q)
 	if err == nil {
-		n.record(context.WithoutCancel(ctx), cluster.Record{Who: q.Author, What: "plan", Subject: string(q.Kind) + " " + q.Plan + " (" + g.ID + ")", Why: auditReason(q.Reason, g.SkipApprovals)})
+		n.record(context.WithoutCancel(ctx), cluster.Record{Who: q.Author, What: "plan", Subject: g.Verb() + " " + q.Plan + " (" + g.ID + ")", Why: auditReason(q.Reason, g.SkipApprovals)})
 	}
 	return g, planError(err)
 }
