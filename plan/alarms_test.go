@@ -79,7 +79,7 @@ func TestAlarms(t *testing.T) {
 		},
 		{
 			name: "no replica", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},
-			text: "there is no replica of it yet at city-a; as soon as there is, return with", command: "pharos plan status p-1",
+			text: "there is no replica of it yet at city-a; a restore needs none: return with", command: "pharos plan status p-1",
 		},
 		{
 			name: "former primary accepted writes", entries: []policy.Entry{run(moved), entry(t, policy.KindPrimary, replicaset.Primary{Database: "orders", Site: "remote", Run: "p-1", Replaced: []policy.SiteID{"city-a"}})},

@@ -94,7 +94,7 @@ func QuestionLines(consequences []string, statements []Statement) []string {
 	return lines
 }
 
-// Lines is QuestionLines for the question of one run.
+// Lines returns the QuestionLines of the question of one run.
 func (q Question) Lines() []string { return QuestionLines(q.Consequences(), q.Statements) }
 
 // Consequences returns a sentence for each warning, for each loss of data, and for the sites that are declared lost.
@@ -249,7 +249,7 @@ func (q Request) lossObstacle(l policy.Loss, primaryWorks bool) words.Obstacle {
 			"repair the replication, see pharos databases "+l.Object+". Only to give up the working primary and these changes, add --break-glass data-loss").VitalIf(true)
 	}
 	q.DataLoss = true
-	return words.NewObstacle(fmt.Sprintf("data loss of %s. To accept this loss", lossText(l)), q.command()).VitalIf(true)
+	return words.NewObstacle("data loss of "+lossText(l), "to accept this loss, run "+q.command()).VitalIf(true)
 }
 
 // GoalText compares a result with the goal for an objective: " (RTO goal 15m: met)". It returns ""

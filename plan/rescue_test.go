@@ -156,9 +156,9 @@ func TestNextSteps(t *testing.T) {
 		}
 		r.sets[0].target.State.Stopped = "the SQL thread is stopped"
 		for want, got := range map[string]words.Obstacle{
-			"orders at remote: the SQL thread is stopped: repair any error in SHOW SLAVE STATUS, then run START SLAVE there": r.stopped(ctx, r.sets[0]),
-			"gate freeze is closed (rule freeze): run pharos gate open freeze":                                               checkStep(x.work(StepCheck)).rejectedOrder(gate),
-			`data loss of orders: unknown. To accept this loss: pharos failover p --reason "plan p" --break-glass data-loss`: Request{Plan: "p", Kind: Failover}.lossObstacle(policy.Loss{Object: "orders"}, false),
+			"orders at remote: the SQL thread is stopped: repair any error in SHOW SLAVE STATUS, then run START SLAVE there":     r.stopped(ctx, r.sets[0]),
+			"gate freeze is closed (rule freeze): run pharos gate open freeze":                                                   checkStep(x.work(StepCheck)).rejectedOrder(gate),
+			`data loss of orders: unknown: to accept this loss, run pharos failover p --reason "plan p" --break-glass data-loss`: Request{Plan: "p", Kind: Failover}.lossObstacle(policy.Loss{Object: "orders"}, false),
 		} {
 			if got.String() != want {
 				t.Errorf("found    %s\nexpected %s", got, want)

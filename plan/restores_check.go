@@ -371,8 +371,8 @@ func (r *restores) staleLog(s Restore) (o words.Obstacle, broken bool) {
 		if worked.Sub(s.Until) > limit {
 			q := r.run.Request
 			q.DataLoss = true
-			return words.NewObstacle(fmt.Sprintf("data loss of %s: its stored log ends at %s UTC, but %s may have changes of another %s. To accept this loss",
-				s.Database, s.Until.UTC().Format(time.DateTime), m.Site, words.Exact(worked.Sub(s.Until).Round(time.Second))), q.command()).VitalIf(true), true
+			return words.NewObstacle(fmt.Sprintf("data loss of %s: its stored log ends at %s UTC, but %s may have changes of another %s",
+				s.Database, s.Until.UTC().Format(time.DateTime), m.Site, words.Exact(worked.Sub(s.Until).Round(time.Second))), "to accept this loss, run "+q.command()).VitalIf(true), true
 		}
 	}
 	return o, false
