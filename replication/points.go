@@ -107,7 +107,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if verifies {
 		point, err = m.verify(ctx, r, source, point, err)
 	}
-	warning := pointWarning(point)
+	warning := pointWarning(point, "warning: ")
 	if err == nil {
 		if err = m.expireListed(ctx, r, source); errors.Is(err, recovery.ErrNotFreed) { // another backup would not help
 			r.job.log.Warn("can't free space at the target", "error", err)
@@ -129,8 +129,9 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	}
 }
 
-// pointWarning returns the reasons why the files of a recovery point may not work, or "".
-func pointWarning(p recovery.Point) string {
+// pointWarning returns the reasons why the files of a recovery point may not work, or "". label
+// precedes each reason that does not name its kind.
+func pointWarning(p recovery.Point, label string) string {
 	var all []string
 	if p.Overlap != "" {
 		all = append(all, "inconsistent: "+p.Overlap)
@@ -138,10 +139,10 @@ func pointWarning(p recovery.Point) string {
 		all = append(all, "inconsistent: "+p.Changed[0]+" changed while it was read")
 	}
 	if text := p.DependencyText(); text != "" {
-		all = append(all, "warning: "+text)
+		all = append(all, label+text)
 	}
 	if p.ServerNeeds != "" {
-		all = append(all, "warning: only --dsn-file can restore this dump, into a server with "+p.ServerNeeds)
+		all = append(all, label+"only --dsn-file can restore this dump, into a server with "+p.ServerNeeds)
 	}
 	if text := machineWarning(p.Machine); text != "" {
 		all = append(all, text)

@@ -128,8 +128,8 @@ func TestBackupOfAnInterruptedCopyIsInconsistent(t *testing.T) {
 	rig, _ := newPointRig(t)
 	rig.job.cfg.Datasets = b.cfg.Datasets
 	rig.dataset.Source.Dir = b.target.String()
-	if p, _ := rig.backUp(t); p.Consistent() || !strings.Contains(pointWarning(p), "the last run of the copy of photos was not complete") {
-		t.Errorf("found the warning %q, expected one about the copy", pointWarning(p))
+	if p, _ := rig.backUp(t); p.Consistent() || !strings.Contains(pointWarning(p, ""), "the last run of the copy of photos was not complete") {
+		t.Errorf("found the warning %q, expected one about the copy", pointWarning(p, ""))
 	}
 }
 

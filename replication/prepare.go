@@ -161,7 +161,7 @@ func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, 
 		return Prepared{}, fmt.Errorf("can't write to %s: %s", o.To, words.Some(append(words.Each(files.Failed, failure), files.Conflicts...)))
 	}
 	result := Prepared{LastCommit: point.Time, Size: point.Size, Files: point.Files}
-	result.warn(strings.Replace(pointWarning(point), "warning: ", "", 1))
+	result.warn(pointWarning(point, ""))
 	if len(files.Inexact) > 0 {
 		result.warn("restored without some attributes: " + words.Some(words.Each(files.Inexact, failure)))
 	}
