@@ -35,8 +35,8 @@ func (r *Run) requested() string {
 	return r.command()
 }
 
-// planInvocation is invocation for a plan or a dataset. With restores, it names the command
-// restore.
+// planInvocation returns the invocation for a plan or a dataset. With restores, it names the
+// command restore.
 func (q Request) planInvocation(restores bool) string {
 	line := fmt.Sprintf("pharos %s %s", q.Kind, q.Plan)
 	if q.Dataset != "" {

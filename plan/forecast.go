@@ -194,7 +194,7 @@ type Overview struct {
 	Approvals int                `json:"approvals,omitzero"` // see Plan
 	// Checked is the time of the last regular dry run.
 	Checked   time.Time       `json:"checked,omitzero"`
-	Obstacles []words.Message `json:"obstacles"` // that it found
+	Obstacles []words.Message `json:"obstacles"` // of that dry run
 	// Outdated names a failure that may have happened after that dry run; "" if there is none.
 	Outdated string `json:"outdated,omitempty"`
 }

@@ -266,7 +266,7 @@ func (m *machines) restart(ctx context.Context) Condition {
 		switch {
 		case !reason.IsZero() && time.Since(m.restarted[name]) < bootTimeout:
 			waiting, reasons = append(waiting, name), append(reasons, reason)
-		case !reason.IsZero(): // the order stays, and the other machines and the hook must not wait for ever
+		case !reason.IsZero(): // the order stays, and the other machines and the hook must not wait forever
 			evidence = append(evidence, "warning: "+reason.String())
 		case now.Node != "":
 			evidence = append(evidence, fmt.Sprintf("%s is %s on %s", name, now.State, now.Node))

@@ -41,10 +41,10 @@ func verb(q Request, from []policy.SiteID, to policy.SiteID) string {
 	return q.Verb()
 }
 
-// Notes are the things that an operator must know before a run, beside its obstacles.
+// Notes are the facts, warnings and questions that precede a run, beside its obstacles.
 type Notes struct {
 	Facts     []string // sentences about the method and its time
-	Warnings  []string // that no question has
+	Warnings  []string // without the warnings of Questions
 	Questions []Question
 }
 

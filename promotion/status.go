@@ -61,10 +61,10 @@ const (
 	Errant          Reason = "errant"             // the replica at Site has acknowledged commits of its own
 	ReplicaDown     Reason = "replica-down"       // the replica at Site does not answer
 	NoMajority      Reason = "no-majority"        // the voters have no leader
-	FewVoters       Reason = "few-voters"         // without those at Site, no majority could find the primary down
+	FewVoters       Reason = "few-voters"         // without the voters at Site, there would be no quorum
 	Setting         Reason = "setting"            // of the server at Site
 	HeldByRun       Reason = "run"                // a run of a plan holds the database
-	UnknownRun      Reason = "unknown-run"        // the same, but the voter has no record of the run in Detail
+	UnknownRun      Reason = "unknown-run"        // the voter has no record of the holding run in Detail
 	OtherMetro      Reason = "other-metro"        // the primary at Site is not in the pair
 	Observing       Reason = "observe"            // mode: observe
 	TooOften        Reason = "max-per-hour"

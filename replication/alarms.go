@@ -177,7 +177,7 @@ func (s Status) copyAlarm(d Dataset, now time.Time) policy.AlarmStatus {
 	if rpo, _ := s.RPO(now); s.Missed(now) {
 		a.Stage = 2
 		loss := fmt.Sprintf("changes of %s would be lost, the goal is %s", words.Duration(rpo), words.Exact(s.Goal))
-		if a.Code == policy.AlarmCopyFailing { // the loss says more than its usual effect
+		if a.Code == policy.AlarmCopyFailing { // the loss replaces its usual effect
 			a.Effect = ""
 		}
 		a.Effect = words.Clauses("; ", a.Effect, loss)

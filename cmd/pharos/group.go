@@ -159,7 +159,7 @@ func (d *groupDisplay) confirm(ctx context.Context, g plan.GroupRun) error {
 	return errors.Join(err, printedError{exitFailed})
 }
 
-// declineGroup is decline for the runs of a group.
+// declineGroup answers no for the runs of a group, like decline.
 func (a *app) declineGroup(ctx context.Context, c *api.Client, id string, shown plan.Questions) error {
 	ctx, stop := a.afterInterrupt(ctx)
 	defer stop()

@@ -120,7 +120,7 @@ func (o *operator) agrees(v judge.View, p summary.Problem) bool {
 		})
 	}
 	endsOrder := strings.HasPrefix(p.Command, "pharos undrain ") || strings.HasPrefix(p.Command, "pharos override clear ")
-	if endsOrder && p.Severity != policy.Critical { // only the night knows when its work is done
+	if endsOrder && p.Severity != policy.Critical { // the steps of the night end these orders
 		return false
 	}
 	if isOrder && p.Code == policy.AlarmNoRedundancy { // a failback, once the data is up to date

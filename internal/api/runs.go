@@ -82,8 +82,8 @@ func timeLeft(r, earlier plan.Run, now time.Time) (left time.Duration) {
 	return max(left, 0)
 }
 
-// scaled returns the time of a step of an earlier run. That of its restores grows with the size of
-// the data.
+// scaled returns the time of a step of an earlier run. The time of restores grows with the size
+// of the data.
 func scaled(s plan.StepRecord, r, earlier plan.Run) time.Duration {
 	size := func(run plan.Run) (bytes float64) {
 		for _, restore := range run.Restores {

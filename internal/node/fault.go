@@ -33,7 +33,7 @@ func (f *fault) get() (since time.Time, err error) {
 	return f.since, f.err
 }
 
-// alarm returns a with the error, or nothing if there is no fault.
+// alarm adds the error to an alarm, and returns it. It returns nil if there is no fault.
 func (f *fault) alarm(a policy.AlarmStatus) []policy.AlarmStatus {
 	since, err := f.get()
 	if err == nil {

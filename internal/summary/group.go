@@ -165,7 +165,7 @@ func (v *view) followsOutage(p, outage Problem) bool {
 // follows reports whether a problem is a consequence of another.
 func (v *view) follows(p, cause Problem) bool {
 	switch {
-	case p.Code == policy.AlarmPrimaryDown: // the nodes that could replace it are out of reach too
+	case p.Code == policy.AlarmPrimaryDown: // the nodes that could replace it are unreachable too
 		return cause.Code == policy.AlarmQuorumLost && v.primaryAmong(p.database, cause.sites)
 	case p.Code == policy.AlarmNoWrites:
 		return cause.Code == policy.AlarmPrimaryDown && cause.database == p.database

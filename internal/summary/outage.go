@@ -81,8 +81,8 @@ func (v *view) noResponse(sites []policy.SiteID) string {
 	return after("", words.And(sites), fmt.Sprintf(" %s not respond to %s.", words.Plural(len(sites), "does", "do"), v.ownSite))
 }
 
-// firstDown returns the service whose outage the card explains. The name of a database says less
-// than an application.
+// firstDown returns the service whose outage the card explains. It prefers an application to the
+// name of a database.
 func (v *view) firstDown() Service {
 	return v.down[max(0, slices.IndexFunc(v.down, func(s Service) bool { return s.unanswered && s.follows == nil }))]
 }

@@ -59,7 +59,7 @@ func (s *state) data() any {
 	for _, c := range s.copies() {
 		row, m := rowOf(c.name, c.source), recoveryPoint(c)
 		m.Name, m.Error = c.target, c.err
-		if len(s.series[c.key()]) >= 10 { // a chart of a few minutes says less than the bar
+		if len(s.series[c.key()]) >= 10 { // for a few minutes, the bar is easier to read
 			m.Chart = s.chart(c.key(), c.goal, c.format)
 		}
 		row.Copies, row.Details = append(row.Copies, s.chip(c, m)), append(row.Details, m)

@@ -15,8 +15,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// pages returns the links in the header: those of the pages that have something to show, and that
-// of the current path.
+// pages returns the links in the header. It omits empty pages, except the current page.
 func pages(b BackupBackend, s *state, path string) (list []optionData) {
 	all := backups(b, s)
 	for _, page := range []struct {

@@ -1,5 +1,5 @@
-// Returns the time that a click on a timeline chooses: that under the pointer if it can be restored, or else that of the
-// nearest recovery point. It is undefined if the timeline has neither.
+// Returns the time under the pointer if it can be restored, or else the time of the nearest
+// recovery point. It is undefined if the timeline has neither.
 function timeAt(timeline, x) {
   const box = timeline.getBoundingClientRect();
   const from = Number(timeline.dataset.from);
