@@ -57,7 +57,9 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 func (x *execution) startedAtTarget(status policy.Status, all records) bool {
 	started := func(o Run) bool { return o.sameObject(x.run.Request) && o.To == x.run.To && o.promoted() }
 	active := func(id policy.ServiceID) bool { return service(status, id).ActiveMetro == metro(status, x.run.To) }
-	return len(x.otherAnswers(status)) == 0 || slices.ContainsFunc(x.plan.Services, active) || slices.ContainsFunc(all.open(), started)
+	elsewhere := func(id policy.ServiceID) bool { return len(answeredElsewhere(status, id, x.run.To)) > 0 }
+	answered := !slices.ContainsFunc(x.plan.Services, elsewhere) // also by an override
+	return answered || slices.ContainsFunc(x.plan.Services, active) || slices.ContainsFunc(all.open(), started)
 }
 
 // needsRestore reports whether a member is neither a working replica, nor the current primary, nor a replica that

@@ -147,6 +147,9 @@ func TestOverrideToTheTargetIsNoRedirect(t *testing.T) {
 				return policy.Preview{}, nil
 			},
 		}}
+		if !x.startedAtTarget(status, records{}) {
+			t.Errorf("%s: a restore would not stop the application that has the customers", kind)
+		}
 		if c := x.step(StepRedirect).check(t.Context()); c.Met || c.Change != "fail over to metro city" {
 			t.Errorf("%s: found %+v, expected the move to metro city", kind, c)
 		}
