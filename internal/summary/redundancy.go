@@ -52,19 +52,24 @@ func (v *view) redundancyProblem(failed map[policy.SiteID]siteFailure, faults []
 	return []Problem{p}
 }
 
-// isAway reports whether a service has a metro to fail back to.
+// isAway reports whether a service has left its home for a metro with fewer production endpoints.
 func (v *view) isAway(s Service) bool {
-	return slices.ContainsFunc(s.Cells, func(c Cell) bool { return v.isHome(s, v.site(c.Site).Metro) })
-}
-
-// isHome reports whether a service has left a metro for one with fewer production endpoints.
-func (v *view) isHome(s Service, metro policy.MetroID) bool {
-	if metro == s.Metro || s.follows != nil {
+	home := v.homeMetro(s)
+	if home == s.Metro || s.follows != nil {
 		return false
 	}
-	here := len(v.productionCells(s, s.Metro))
-	hasLeft := here == 0 || !s.failedOver.IsZero()
-	return hasLeft && len(v.productionCells(s, metro)) > here
+	return len(v.productionCells(s, home)) > len(v.productionCells(s, s.Metro))
+}
+
+// homeMetro returns the metro of the first production endpoint of a service, or "". It is active
+// until the first failover.
+func (v *view) homeMetro(s Service) policy.MetroID {
+	for _, c := range s.Cells {
+		if site := v.site(c.Site); site.Role == policy.Production {
+			return site.Metro
+		}
+	}
+	return ""
 }
 
 // productionCells returns the endpoints of a service at the production sites of a metro.
@@ -88,7 +93,7 @@ func (v *view) repairedMetro(away []Service) policy.MetroID {
 		unready := func(s Service) bool {
 			cells := v.productionCells(s, metro)
 			needed := min(len(cells), 2)
-			return !v.isHome(s, metro) || len(slices.DeleteFunc(cells, broken)) < needed
+			return v.homeMetro(s) != metro || len(slices.DeleteFunc(cells, broken)) < needed
 		}
 		if !slices.ContainsFunc(away, unready) {
 			return metro

@@ -291,9 +291,10 @@ func TestOverrideThatMayBeAllThatServesIsKept(t *testing.T) {
 func TestFailbackIsOfferedInOtherLayouts(t *testing.T) {
 	st := atRemote(1) // the remote site has the default role
 	st.Sites[2].Role = policy.Production
-	wantOnScreen(t, screenOf(st, NodeReport{}), "!failback")
-	st.Services[0].MovedBy.Given = noon
 	wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos failback to-remote --reason")
+	slices.Reverse(st.Services[0].Endpoints) // its home is then the smaller metro
+	st.Services[0].MovedBy.Given = noon
+	wantOnScreen(t, screenOf(st, NodeReport{}), "!Fail back")
 
 	st = atRemote(1) // there is only one production site
 	st.Services[0].Endpoints = st.Services[0].Endpoints[1:]

@@ -60,6 +60,7 @@ func (v *view) verdict(s Summary) Verdict {
 		v.adviseFailback(&failback, v.services, s.Problems)
 		v.addCommand(&failback)
 		out.Text, out.Command = addSentence(out.Text, failback.Advice), failback.Command
+		out.next = failback.Next()
 	}
 	if len(s.Problems) > 0 {
 		out.Level = policy.Warning
