@@ -149,7 +149,8 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 	default:
 		p.linef("%s %s by %s in revision %d.", p.paint(green, "Done:"), done, res.Author, res.Revision)
 	}
-	if r.Kind == policy.KindAck && !r.Clear && !res.DryRun && strings.HasPrefix(r.Key, "conflict/") {
+	ofTwoOrders := strings.HasPrefix(r.Key, "conflict/") && !strings.HasPrefix(r.Key, "conflict/set-aside/")
+	if r.Kind == policy.KindAck && !r.Clear && !res.DryRun && ofTwoOrders {
 		p.linef("The audit has both orders: pharos audit list --kind order")
 	}
 	p.storedOn(res.Nodes)
