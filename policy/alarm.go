@@ -76,6 +76,7 @@ type AlarmStatus struct {
 	Ending bool `json:"ending,omitempty"`
 
 	Shared bool   `json:"shared,omitempty"` // several nodes may report the fault with this cause
+	Local  bool   `json:"local,omitempty"`  // Command of a shared fault works only on a node that reports it
 	Peer   NodeID `json:"peer,omitempty"`   // the other node with the fault; "" if there is none
 	Site   SiteID `json:"site,omitempty"`   // the site that is up, but unreachable because of the fault
 	// DependsOn has the sites whose failure explains the fault. While one of them is down, a warning is an

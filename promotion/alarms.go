@@ -132,6 +132,7 @@ func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 		a.Title = "the primary can't be opened or run alone automatically"
 		a.Remedy = "make sure that no node executes that run, and that no other member accepts writes. Then end the hold"
 		a.Command = replicaset.FailoverCommand(o.Database, o.Primary)
+		a.Local = true // a node with the record of that run finds nothing to do
 	case NoMajority:
 		a.Command = "pharos cluster status"
 	}

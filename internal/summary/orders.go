@@ -173,6 +173,9 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 				p.Advice = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload.", f.Peer)
 			case f.Shared:
 				p.Cause, p.Title = f.Cause, words.Capital(f.Title)
+				if f.Local && r.Node != v.Node {
+					p.Node = r.Node
+				}
 			case r.Node != v.Node && f.Command != "":
 				p.Reporter, p.Node = r.Node, r.Node
 			default:

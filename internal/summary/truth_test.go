@@ -30,7 +30,9 @@ func drain(st *policy.Status, site int) {
 
 // screenOf returns the cards as 'pharos status' shows them.
 func screenOf(st policy.Status, own NodeReport) (text string) {
-	own.Node = st.Node
+	if own.Node == "" {
+		own.Node = st.Node
+	}
 	for _, c := range New(st, []NodeReport{own}).Cards {
 		text += words.Clauses("\n", slices.Concat([]string{c.Title}, c.Lines, []string{words.Prefix("→ ", c.Command)})...) + "\n"
 	}
@@ -215,6 +217,14 @@ func TestOrderThatPreventsARunIsTheNextStep(t *testing.T) {
 
 	st.HasQuorum = false // no endpoint is then known to work without the override
 	wantOnScreen(t, screenOf(st, own), "!An override prevents the run")
+}
+
+// A node that has the record of a run refuses the failover that ends its hold.
+func TestLocalCommandNamesItsNode(t *testing.T) {
+	st := threeSites(1)
+	held := []policy.AlarmStatus{{Code: policy.AlarmFailoverImpossible, Cause: "x", Shared: true, Local: true, Command: "pharos databases failover"}}
+	wantOnScreen(t, screenOf(st, NodeReport{Faults: held}), "→ pharos databases failover")
+	wantOnScreen(t, screenOf(st, NodeReport{Node: "edge-b", Faults: held}), "→ on edge-b: pharos databases failover")
 }
 
 func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
