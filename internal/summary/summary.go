@@ -222,6 +222,8 @@ type Service struct {
 	override   string                   // key of the override in force
 	follows    *policy.FollowStatus     // nil if it follows no database
 	failedOver time.Time                // time of the order for the active metro; zero if there is none
+
+	uncheckedNames []string // the names with an override that no health check covers
 }
 
 // NameText returns the first names, and the number of the others.

@@ -138,6 +138,35 @@ func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
 	}
 }
 
+func TestOverrideOfOneNameLeavesTheOthersSteered(t *testing.T) {
+	overridden := func(address string) policy.Status {
+		st := threeSites(1)
+		www := policy.NameStatus{Name: "www.shop.example.", A: []string{address}, Override: "name/www.shop.example."}
+		st.Services[0].Names = append(st.Services[0].Names, www)
+		return st
+	}
+	wantOnScreen(t, screenOf(overridden("192.0.2.99"), NodeReport{}), "www.shop.example is overridden, not checked", "!s000 is overridden")
+	for _, address := range []string{"192.0.2.99", "10.1.0.0", "10.3.0.0"} {
+		st := overridden(address)
+		drain(&st, 1)
+		wantOnScreen(t, screenOf(st, NodeReport{}), "s000 has no redundancy")
+		st = overridden(address)
+		fail(&st, "city-b", "503")
+		wantOnScreen(t, screenOf(st, NodeReport{}), "s000 has no redundancy")
+	}
+}
+
+func TestFailingOverrideEndsFirst(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-b", "503")
+	dead := policy.NameStatus{Name: "a.example.", A: []string{"10.2.0.0"}, Override: "name/a.example."}
+	healthy := policy.NameStatus{Name: "b.example.", A: []string{"10.1.0.0"}, Override: "name/b.example."}
+	for _, names := range [][]policy.NameStatus{{dead, healthy}, {healthy, dead}} {
+		st.Services[0].Names = names
+		wantOnScreen(t, screenOf(st, NodeReport{}), "→ pharos override clear a.example")
+	}
+}
+
 func TestOverrideToAReplicaIsNotUp(t *testing.T) {
 	st := threeSites(1)
 	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Sites: []policy.SiteID{"city-a"}}

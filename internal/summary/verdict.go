@@ -71,7 +71,15 @@ func (v *view) verdict(s Summary) Verdict {
 // uncheckedOverride returns the verdict while no health check covers an override. That is no
 // alarm: an operator has given the order. unknown are the other services of unknown health.
 func (v *view) uncheckedOverride(list []Service, unknown []string) Verdict {
-	names, first := words.Each(list, func(s Service) string { return string(s.Service) }), list[0]
+	var names []string
+	for _, s := range list {
+		if len(s.uncheckedNames) < len(s.Names) {
+			names = append(names, s.uncheckedNames...)
+		} else {
+			names = append(names, string(s.Service))
+		}
+	}
+	first := list[0]
 	var text string
 	switch {
 	case len(first.Unlisted) > 0:

@@ -155,17 +155,23 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		}
 	}
 	failed, unhealthy := false, false
+	steered := false // a name has no override
 	for i, n := range s.Names {
 		out.Names = append(out.Names, strings.TrimSuffix(n.Name, "."))
 		if i == 0 {
 			out.TTL = n.TTL
 		}
 		failed = failed || n.Fail
-		unhealthy = v.markAnswered(&out, s, n) || unhealthy
-		out.override = cmp.Or(n.Override, out.override)
+		steered = steered || n.Override == ""
+		down := v.markAnswered(&out, s, n)
+		unhealthy = unhealthy || down
+		if out.override == "" || down || n.Fail { // of several overrides, the failing one must end
+			out.override = cmp.Or(n.Override, out.override)
+		}
 		v.addUnchecked(&out, n)
 	}
 	redundant, designed := v.redundancy(out)
+	degraded := s.Follows == nil && designed && !redundant
 	switch {
 	case failed:
 		out.Level, out.Note = policy.Critical, "SERVFAIL"
@@ -173,14 +179,15 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Critical, "down"+either(out.worksOverIPv6(), " over IPv4", "")
 	case out.Unchecked != "":
 		out.Level, out.Note = policy.Warning, "overridden, not checked"
+		out.bare = degraded && steered
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
-		if s.Follows == nil && designed && !redundant && v.isAway(out) { // the override must not hide the failback
+		if degraded && (steered || v.isAway(out)) { // the override must not hide the failback
 			out.Level, out.bare = policy.Warning, true
 		}
 	case s.Follows != nil: // the alarms of the database report its redundancy
 		out.Note = s.Follows.String()
-	case designed && !redundant:
+	case degraded:
 		out.Level, out.Note, out.bare = policy.Warning, "no redundancy", true
 	case len(s.Waiting) > 0 && !s.Waiting[0].Until.IsZero():
 		out.Note = "returns to " + string(s.Waiting[0].Site) + " at " + v.minute(s.Waiting[0].Until)
@@ -189,7 +196,7 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 	case len(s.Waiting) > 0:
 		out.Note = string(s.Waiting[0].Site) + " waits for 'pharos return'"
 	}
-	out.redundant = redundant && out.Level == policy.OK && out.override == "" && s.Follows == nil
+	out.redundant = redundant && out.Level == policy.OK && (steered || out.override == "") && s.Follows == nil
 	if out.Level != policy.Critical && out.lacksIPv6() {
 		out.Level, out.Note = policy.Warning, "IPv6 is down"+words.Prefix("; ", out.Note)
 	}
@@ -228,15 +235,21 @@ func (v *view) addUnchecked(s *Service, n policy.NameStatus) {
 	needsDatabase := slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool { return slices.Contains(d.NeededBy, s.Service) })
 	inMetro := func(site policy.SiteID) bool { return v.site(site).Metro == s.Metro }
 	endpoints := s.status.Endpoints
+	unchecked := false
 	for _, address := range slices.Concat(n.A, n.AAAA) {
 		switch i := endpointWith(s.status, address); {
 		case i < 0:
-			s.Unchecked, s.Unlisted = n.Override, words.Unique(append(s.Unlisted, address))
+			unchecked = true
+			s.Unlisted = words.Unique(append(s.Unlisted, address))
 		case s.follows != nil && !slices.ContainsFunc(endpoints[i].Sites, s.hasRole): // its check ignores the role of the member
-			s.Unchecked = n.Override
+			unchecked = true
 		case needsDatabase && !slices.ContainsFunc(endpoints[i].Sites, inMetro): // it may not reach the primary from there
-			s.Unchecked = n.Override
+			unchecked = true
 		}
+	}
+	if unchecked {
+		s.Unchecked = n.Override
+		s.uncheckedNames = append(s.uncheckedNames, strings.TrimSuffix(n.Name, "."))
 	}
 }
 
