@@ -84,6 +84,8 @@ type AlarmStatus struct {
 	DependsOn []SiteID `json:"depends_on,omitempty"`
 	// Database is set if a run that moves or restores this database causes the fault for a while.
 	Database string `json:"database,omitempty"`
+	// Promotes is the site to which Command moves a database; "" if it moves none.
+	Promotes SiteID `json:"promotes,omitempty"`
 }
 
 // AlarmCode identifies a kind of fault. Alert rules depend on the codes, so they never change.

@@ -53,6 +53,7 @@ func (o Overview) downAlarm() policy.AlarmStatus {
 	a.Reason, reasons[0].Text = reasons[0].Text, ""
 	a.Detail, a.Error = words.Briefs(reasons), words.Errors(reasons)
 	if a.Command != "" {
+		a.Promotes = o.target()
 		a.Effect = o.loss(func(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" })
 	}
 	return a
@@ -132,6 +133,7 @@ func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 		a.Title = "the primary can't be opened or run alone automatically"
 		a.Remedy = "make sure that no node executes that run, and that no other member accepts writes. Then end the hold"
 		a.Command = replicaset.FailoverCommand(o.Database, o.Primary)
+		a.Promotes = o.Primary
 		a.Local = true // a node with the record of that run finds nothing to do
 	case NoMajority:
 		a.Command = "pharos cluster status"

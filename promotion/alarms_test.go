@@ -75,8 +75,9 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 			Reason: "a ran alone",
 			Effect: "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
 		},
-		Remedy:  "repair the primary to lose nothing, or accept the loss and promote b",
-		Command: `pharos databases failover orders --to b --reason "…"`,
+		Remedy:   "repair the primary to lose nothing, or accept the loss and promote b",
+		Command:  `pharos databases failover orders --to b --reason "…"`,
+		Promotes: "b",
 	}}
 	o := overviewOf(s, lag.Member{Site: "b", CompleteTo: secondsAgo(301)})
 	if diff := cmp.Diff(want, Alarms([]Overview{o}, shownAt)); diff != "" {

@@ -189,6 +189,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			}
 			v.adviseUndrain(&p)
 			v.adviseEndOfOrder(&p)
+			v.adviseReadmission(&p, f.Promotes)
 			list = append(list, p)
 		}
 	}
@@ -204,6 +205,19 @@ func (v *view) adviseUndrain(p *Problem) {
 	if d := v.siteDrain(p.dependsOn[0]); d != nil && v.siteState(*v.site(p.dependsOn[0])) == SiteDrained {
 		p.Advice = fmt.Sprintf("%s is drained by %s. %s", p.dependsOn[0], d.Author, endDrain)
 		p.next = undrain(d)
+	}
+}
+
+// adviseReadmission replaces a command that promotes the member at a site, if that site is declared
+// lost. The run would be refused.
+func (v *view) adviseReadmission(p *Problem, site policy.SiteID) {
+	if !slices.ContainsFunc(v.Sites, func(s policy.SiteStatus) bool { return s.Site == site && s.Lost }) {
+		return
+	}
+	p.Advice = addSentence(p.Advice, fmt.Sprintf("%s is declared lost: readmit it first, once it is repaired.", site))
+	p.Node, p.Command = "", "pharos cluster status"
+	if v.anyReachable(site) {
+		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: []policy.SiteID{site}, Clear: true}
 	}
 }
 

@@ -256,6 +256,21 @@ func TestLocalCommandNamesItsNode(t *testing.T) {
 	wantOnScreen(t, screenOf(st, NodeReport{Node: "edge-b", Faults: held}), "→ on edge-b: pharos databases failover")
 }
 
+// No run moves a database to a site that is declared lost.
+func TestLostSiteIsReadmittedBeforeItsPromotion(t *testing.T) {
+	for _, severity := range []policy.Severity{policy.Warning, policy.Critical} {
+		alarm := policy.AlarmStatus{Severity: severity, Cause: "x", Shared: true, Local: true, Command: "pharos databases failover", Promotes: "city-a"}
+		report := NodeReport{Node: "edge-b", Faults: []policy.AlarmStatus{alarm}}
+		st := threeSites(1)
+		answerWith(&st, 1)
+		wantOnScreen(t, screenOf(st, report), "pharos databases failover")
+		st.Sites[0].Lost = true
+		wantOnScreen(t, screenOf(st, report), "city-a is declared lost: readmit it first", "!pharos databases failover", "!on edge-b")
+		cutOff(&st, "city-a")
+		wantOnScreen(t, screenOf(st, report), "!pharos databases failover", "!→ pharos site readmit")
+	}
+}
+
 func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
 	st := threeSites(1)
 	fail(&st, "city-a", "timeout")
