@@ -24,6 +24,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 	)
 	for i := range list {
 		v.addCommand(&list[i])
+		v.adviseDryRun(&list[i], faults)
 	}
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(rank(a), rank(b)) })
 	return v.group(list)

@@ -138,6 +138,18 @@ func (v *view) adviseFailback(p *Problem, services []Service, faults []Problem) 
 	p.next = order
 }
 
+// adviseDryRun replaces the planned failback that would end an outage, if it is in doubt. An
+// unplanned run is not suggested instead: the data at the source is still intact.
+func (v *view) adviseDryRun(p *Problem, faults []Problem) {
+	planned := p.run != nil && !p.run.losesData()
+	if !v.isOutage(*p) || !planned || !v.hindersFailback(v.down, p.next.Metro, faults) {
+		return
+	}
+	const doubt = "A failback may be refused: check it first. With --unplanned, it can lose data."
+	p.caveat, p.Advice = addSentence(p.caveat, doubt), addSentence(p.Advice, doubt)
+	p.Command, p.next, p.run = p.run.DryRunCommand(), nil, nil
+}
+
 // hinderPlans are the alarms with which a planned run is likely to be rejected.
 var hinderPlans = []policy.AlarmCode{
 	policy.AlarmPlanWouldFail, policy.AlarmNoReplica, policy.AlarmReplicaStopped, policy.AlarmLagUnknown, policy.AlarmRPOMissed,

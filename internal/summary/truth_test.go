@@ -99,6 +99,18 @@ func TestFencedPrimaryWithoutQuorumProvesNoOutage(t *testing.T) {
 	wantOnScreen(t, screenOf(st, own), "s000 is unreachable from here\n", "!override set")
 }
 
+func TestOutageSuggestsNoFailbackThatIsInDoubt(t *testing.T) {
+	st := atRemote(1)
+	fail(&st, "remote", "503")
+	dryRun := []string{"A failback may be refused", "→ pharos failback to-remote --dry-run"}
+	neverCopied := Copy{Name: "uploads", Services: []policy.ServiceID{"s000"}, Site: "city-a"}
+	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{neverCopied}}), dryRun...)
+	noReplica := policy.AlarmStatus{Code: policy.AlarmNoReplica, Cause: "x", DependsOn: []policy.SiteID{"city-a"}}
+	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{noReplica}}), dryRun...)
+	cutOff(&st, "city-b")
+	wantOnScreen(t, screenOf(st, NodeReport{}), dryRun...)
+}
+
 func TestOverrideEndsBeforeAMove(t *testing.T) {
 	st := atRemote(1)
 	fail(&st, "remote", "503")
