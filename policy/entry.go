@@ -34,7 +34,7 @@ type Entry struct {
 	Expires time.Time `json:"expires,omitzero"`
 	Deleted bool      `json:"deleted,omitempty"`
 	// Ends is the stamp of the order that a tombstone ends. It lets every node determine the orders
-	// that were in force at any moment.
+	// that were in force at any moment. It is zero after a suspended loss of a site.
 	Ends Stamp `json:"ends,omitzero"`
 	// BreakGlass names the safety rules that the order bypassed. A tombstone also has those of the
 	// order that it ends.

@@ -30,7 +30,7 @@ func (siteLostKind) split(_ *State, o policy.Order) (keys, notes []string, err e
 
 func (siteLostKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if o.Clear {
-		return s.endOrder(e, "site "+e.Key+" is not declared lost", "no sites are declared lost", "lost sites")
+		return s.endLoss(e)
 	}
 	site, err := s.site(policy.SiteID(o.Key))
 	if err != nil {
@@ -41,6 +41,18 @@ func (siteLostKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	}
 	if l := s.orders.lost[policy.SiteID(o.Key)]; l != nil && l.suspended == "" {
 		return fmt.Errorf("site %s was already declared lost by %s at %s (%s)", o.Key, l.Author, l.Stamp.Time().Format(time.DateTime), l.Reason)
+	}
+	return nil
+}
+
+// endLoss completes the tombstone of a declared loss. It returns an error if there is none.
+func (s *State) endLoss(e *policy.Entry) error {
+	if err := s.endOrder(e, "site "+e.Key+" is not declared lost", "no sites are declared lost", "lost sites"); err != nil {
+		return err
+	}
+	if l := s.orders.lost[policy.SiteID(e.Key)]; l != nil && l.suspended != "" {
+		// It was never in force. A later loss of another site replaces the orders that prove this.
+		e.Ends = policy.Stamp{}
 	}
 	return nil
 }

@@ -22,6 +22,7 @@ type orders struct {
 	undrained     map[policy.Scope]time.Time  // end of the last drain
 	drainStart    map[policy.Scope]time.Time  // start of the present or the last drain
 	readmitted    map[policy.SiteID]time.Time // end of the last loss
+	pastLoss      map[policy.SiteID]*span     // the last loss, if it has ended and was not suspended
 	endingDrains  map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
 	freedByDrain  map[string][]string         // these endpoints, as text, by the key of the drain
 	metros        map[policy.ServiceID]epoch
@@ -106,7 +107,7 @@ func (s *State) readOrders() *orders {
 		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{}, drainStart: map[policy.Scope]time.Time{},
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
-		roles: map[string]policy.Roles{},
+		roles: map[string]policy.Roles{}, pastLoss: map[policy.SiteID]*span{},
 	}
 	for _, r := range s.ix.gates {
 		o.gates[r.Name] = r.GateOpen

@@ -31,25 +31,32 @@ const readmissionTime = time.Minute
 // HasCurrentEntries reports whether the nodes of a site have the entries that count. Those of a lost
 // site may have others, and those of a site that was readmitted just now may not have copied them yet.
 func (s *State) HasCurrentEntries(site policy.SiteID) bool {
-	return !s.IsLost(site) && s.now.Sub(s.orders.readmitted[site]) >= readmissionTime
+	past := s.orders.pastLoss[site]
+	copying := past != nil && s.now.Sub(past.until.Time()) < readmissionTime
+	return !s.IsLost(site) && !copying
 }
 
-// WrittenWhileLost reports whether an entry was written at another site while that site was
-// declared lost. Other sites ignore such entries, and the nodes of the site set them aside after
-// its readmission.
+// WasLost reports whether a site is declared lost, or was until its readmission. A declaration
+// that was suspended does not count: the other sites have continued with that site.
+func (s *State) WasLost(site policy.SiteID) bool {
+	return s.IsLost(site) || s.orders.pastLoss[site] != nil
+}
+
+// WrittenWhileLost reports whether an entry was written at a site while that site was declared
+// lost. Other sites ignore such entries, and so do the nodes of the site after its readmission.
 func (s *State) WrittenWhileLost(e policy.Entry) bool {
 	n, ok := s.ix.nodeOf[e.Stamp.Node]
-	if !ok || e.Kind.Info().AboutNodes || s.ix.nodes[n].site < 0 || s.ix.nodes[n].site == s.ix.ownSite() {
+	if !ok || e.Kind.Info().AboutNodes || s.ix.nodes[n].site < 0 {
 		return false
 	}
 	site := s.ix.sites[s.ix.nodes[n].site].ID
-	if l := s.orders.lost[site]; l != nil {
-		return l.suspended == "" && e.Stamp.Compare(l.Stamp) > 0
+	if s.IsLost(site) {
+		// Until the readmission, the nodes of the site still share their own orders.
+		elsewhere := s.ix.nodes[n].site != s.ix.ownSite()
+		return elsewhere && e.Stamp.Compare(s.orders.lost[site].Stamp) > 0
 	}
-	readmission, ok := s.entries[policy.EntryKey{Kind: policy.KindSiteLost, Key: string(site)}]
-	duringLoss := e.Stamp.Compare(readmission.Ends) > 0 && e.Stamp.Compare(readmission.Stamp) < 0
-	readmitted := ok && readmission.Deleted && readmission.Ends != (policy.Stamp{})
-	return readmitted && duringLoss
+	past := s.orders.pastLoss[site]
+	return past != nil && past.inForceAt(e.Stamp)
 }
 
 // updateVotingSites determines the voting sites. If they changed, it recounts all votes.

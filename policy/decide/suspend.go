@@ -67,6 +67,9 @@ func (s *State) suspendConflicting(o *orders) {
 			s.suspendLastEndpoint(o, &before, later, vips)
 		}
 		before.add(later)
+		if later.kind == policy.KindSiteLost && later.order == nil && !later.suspended {
+			o.pastLoss[policy.SiteID(later.key)] = later
+		}
 	}
 }
 
