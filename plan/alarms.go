@@ -55,20 +55,30 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 	for _, p := range cfg.Plans {
 		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.planOf(run.Request)) })
 		if f := checks[p.Name]; len(f.Obstacles) > 0 && !busy {
-			first := f.Obstacles[0]
-			list = append(list, policy.AlarmStatus{
-				Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing, DependsOn: append(slices.Clone(p.From), p.To),
-				Fault: policy.Fault{
-					Title:  fmt.Sprintf("a %s of plan %s would fail", f.Verb(), p.Name),
-					Reason: first.Text,
-					Error:  first.Error,
-					Detail: first.Remedy,
-				},
-				Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
-			})
+			list = append(list, f.alarm(p))
 		}
 	}
 	return list
+}
+
+// alarm returns the alarm about a regular dry run that has found obstacles.
+func (f Forecast) alarm(p Plan) policy.AlarmStatus {
+	first := f.Obstacles[0]
+	a := policy.AlarmStatus{
+		Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing, DependsOn: append(slices.Clone(p.From), p.To),
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("a %s of plan %s would fail", f.Verb(), p.Name),
+			Reason: first.Text,
+			Error:  first.Error,
+			Detail: first.Remedy,
+		},
+		Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
+	}
+	if f.repair != nil {
+		a.Remedy = "the services run in the other metro, so their new files are not copied. Move the data to them"
+		a.Detail, a.Command = "", f.repair.command()
+	}
+	return a
 }
 
 // abandoned reports whether the owner of a run is unreachable, and no other node continues the run.

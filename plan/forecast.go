@@ -9,6 +9,7 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -47,6 +48,7 @@ type Forecast struct {
 
 	compared []Database // see FullDryRun
 	failing  time.Time  // time of the first regular check in a row that found an obstacle
+	repair   *Request   // the run that ends the obstacles of a regular check; nil if there is none
 }
 
 // ForecastStep is the state of one condition before a run.
@@ -162,8 +164,11 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	began, kind := time.Now(), Switchover
 	x := r.dryExecution(p, &Run{From: p.From, To: p.To})
 	defer x.close()
+	repair := r.runToServices(ctx, p, status)
 	if p.InPlace() {
 		kind = Failover // it has no planned run
+	} else if repair != nil {
+		kind = repair.opposite()
 	} else if found, err := x.assess(ctx, status); err == nil && !found.elsewhere {
 		kind = Failback
 	}
@@ -172,12 +177,41 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 		return Forecast{}, err
 	}
 	r.addLastDifferences(&f)
+	if repair != nil {
+		if tried, err := r.DryRun(ctx, *repair); err == nil && len(tried.Obstacles) == 0 {
+			f.repair = repair
+		}
+	}
 	all, err := readRecords(ctx, r.cluster)
 	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
 	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().planOf(run.Request)) }) {
 		return Forecast{}, err
 	}
 	return f, err
+}
+
+// runToServices returns the planned run that moves the data of a plan to its services, if a dataset
+// is copied from the other metro. Otherwise it returns nil. A run at a lost site leaves that state:
+// its orders are void, but the stores keep the new direction.
+func (r *Runner) runToServices(ctx context.Context, p Plan, status policy.Status) *Request {
+	if len(p.Services) == 0 || p.InPlace() {
+		return nil
+	}
+	for _, run := range []Run{
+		{Request: Request{Plan: p.Name, Kind: Switchover, Author: "machine"}, From: p.From, To: p.To},
+		{Request: Request{Plan: p.Name, Kind: Failback, Author: "machine"}, From: []policy.SiteID{p.To}, To: p.From[0]},
+	} {
+		x := r.dryExecution(p, &run)
+		defer x.close()
+		leftBehind := func(d replication.Dataset) bool {
+			source, _ := (&datasets{execution: x}).source(ctx, d) // the dry run reports an error
+			return slices.Contains(run.From, source) && metro(status, source) != metro(status, run.To)
+		}
+		if len(x.otherAnswers(status)) == 0 && slices.ContainsFunc(p.Datasets, leftBehind) {
+			return &run.Request
+		}
+	}
+	return nil
 }
 
 // Overview describes a plan.

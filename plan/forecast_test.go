@@ -6,7 +6,9 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -54,5 +56,42 @@ func TestOverviewFailure(t *testing.T) {
 		if got := o.Failure(status, []lag.Status{{Database: "orders", Members: tc.members}}); got != tc.want {
 			t.Errorf("found %q, expected %q", got, tc.want)
 		}
+	}
+}
+
+// The orders of a run at a lost site are void, but the new direction of its copies counts.
+func TestAlarmMovesFilesToTheirServices(t *testing.T) {
+	for _, tc := range []struct {
+		answer, source policy.SiteID
+		want           Kind // "": no alarm
+	}{
+		{"city-a", "remote", Failback},
+		{"remote", "city-a", Switchover},
+		{"city-a", "city-a", ""},
+		{"remote", "remote", ""},
+	} {
+		prepare := func(w *world) { w.plan.Databases, w.answer, w.files.source = nil, tc.answer, tc.source }
+		simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+			found := func() []policy.AlarmStatus {
+				f, err := w.console().checkPlan(ctx, w.plan)
+				if err != nil {
+					t.Error(err)
+				}
+				return alarms(w.console().config(), records{}, policy.Status{}, map[string]Forecast{"p": f})
+			}
+			if tc.want != "" {
+				command := Request{Kind: tc.want, Plan: "p"}.command()
+				if list := found(); len(list) != 1 || list[0].Command != command {
+					t.Errorf("%+v: found %+v, expected an alarm with %s", tc, list, command)
+				}
+				if run := w.execute(ctx, Request{Kind: tc.want}); run.State != Done {
+					t.Errorf("%+v: the run is %s in step %s", tc, run.State, run.Step)
+				}
+				time.Sleep(time.Minute)
+			}
+			if list := found(); len(list) > 0 {
+				t.Errorf("%+v: found %+v, expected no alarm", tc, list)
+			}
+		})
 	}
 }

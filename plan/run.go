@@ -226,8 +226,8 @@ func (r *Run) Objects() string { return cmp.Or(r.Database, r.Dataset, words.Join
 func (q Request) Planned() bool { return q.Kind != Failover && !q.Unplanned }
 
 // opposite returns the planned run that moves the services back.
-func (r *Run) opposite() Kind {
-	if r.Kind == Failback {
+func (q Request) opposite() Kind {
+	if q.Kind == Failback {
 		return Switchover
 	}
 	return Failback
