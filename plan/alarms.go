@@ -53,8 +53,7 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 		list = append(list, run.fenceAlarms(cfg, status.Now)...)
 	}
 	for _, p := range cfg.Plans {
-		busy := slices.ContainsFunc(open, func(run Run) bool { return p.shares(cfg.planOf(run.Request)) })
-		if f := checks[p.Name]; len(f.Obstacles) > 0 && !busy {
+		if f := checks[p.Name]; len(f.Obstacles) > 0 && !all.ranSince(cfg, p, f.At) {
 			list = append(list, f.alarm(p))
 		}
 	}
@@ -75,7 +74,7 @@ func (f Forecast) alarm(p Plan) policy.AlarmStatus {
 		Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
 	}
 	if f.repair != nil {
-		a.Remedy = "the services run in the other metro, so their new files are not copied. Move the data to them"
+		a.Remedy = fmt.Sprintf("new files of %s are not copied. Move the data to the site that serves", words.And(p.Services))
 		a.Detail, a.Command = "", f.repair.command()
 	}
 	return a

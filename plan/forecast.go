@@ -183,19 +183,33 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 		}
 	}
 	all, err := readRecords(ctx, r.cluster)
-	overlaps := func(run Run) bool { return !run.State.Final() || run.Ended.After(began) }
-	if slices.ContainsFunc(all.runs, func(run Run) bool { return overlaps(run) && p.shares(r.config().planOf(run.Request)) }) {
+	if all.ranSince(r.config(), p, began) {
 		return Forecast{}, err
 	}
 	return f, err
 }
 
-// runToServices returns the planned run that moves the data of a plan to its services, if a dataset
-// is copied from the other metro. Otherwise it returns nil. A run at a lost site leaves that state:
-// its orders are void, but the stores keep the new direction.
+// ranSince reports whether a run that shares a part of a plan is open, or has ended after a time.
+func (r records) ranSince(cfg Config, p Plan, since time.Time) bool {
+	return slices.ContainsFunc(r.runs, func(run Run) bool {
+		overlaps := !run.State.Final() || run.Ended.After(since)
+		return overlaps && p.shares(cfg.planOf(run.Request))
+	})
+}
+
+// runToServices returns the planned run that moves the data of a plan to its services, if a
+// dataset is copied from the other metro. Otherwise it returns nil. A run at a lost site leaves
+// that state: its orders are void, but the stores keep the new direction.
 func (r *Runner) runToServices(ctx context.Context, p Plan, status policy.Status) *Request {
 	if len(p.Services) == 0 || p.InPlace() {
 		return nil
+	}
+	if len(p.Restorable) > 0 {
+		return nil // the run would replace data at the site that serves
+	}
+	sharesDataset := func(other Plan) bool { return other.Name != p.Name && overlap(other.datasetNames(), p.datasetNames()) }
+	if slices.ContainsFunc(r.config().Plans, sharesDataset) {
+		return nil // the services of the other plan may use the source
 	}
 	for _, run := range []Run{
 		{Request: Request{Plan: p.Name, Kind: Switchover, Author: "machine"}, From: p.From, To: p.To},

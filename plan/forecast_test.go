@@ -59,6 +59,21 @@ func TestOverviewFailure(t *testing.T) {
 	}
 }
 
+func TestNoRunTakesFilesFromAnotherPlan(t *testing.T) {
+	prepare := func(w *world) { w.plan.Databases, w.files.source = nil, "remote" }
+	simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+		console := w.console()
+		status, _ := console.cluster.State(ctx)
+		other := Plan{Name: "other", Datasets: w.plan.Datasets}
+		for want, plans := range map[bool][]Plan{true: {w.plan}, false: {w.plan, other}} {
+			r := New(Config{Plans: plans}, console.cluster, slog.New(slog.DiscardHandler))
+			if found := r.runToServices(ctx, w.plan, status); (found != nil) != want {
+				t.Errorf("with %d plans: found %+v, expected a run: %t", len(plans), found, want)
+			}
+		}
+	})
+}
+
 // The orders of a run at a lost site are void, but the new direction of its copies counts.
 func TestAlarmMovesFilesToTheirServices(t *testing.T) {
 	for _, tc := range []struct {
@@ -72,12 +87,14 @@ func TestAlarmMovesFilesToTheirServices(t *testing.T) {
 	} {
 		prepare := func(w *world) { w.plan.Databases, w.answer, w.files.source = nil, tc.answer, tc.source }
 		simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+			checks := map[string]Forecast{}
 			found := func() []policy.AlarmStatus {
 				f, err := w.console().checkPlan(ctx, w.plan)
 				if err != nil {
 					t.Error(err)
 				}
-				return alarms(w.console().config(), records{}, policy.Status{}, map[string]Forecast{"p": f})
+				checks["p"] = f
+				return alarms(w.console().config(), records{}, policy.Status{}, checks)
 			}
 			if tc.want != "" {
 				command := Request{Kind: tc.want, Plan: "p"}.command()
@@ -86,6 +103,10 @@ func TestAlarmMovesFilesToTheirServices(t *testing.T) {
 				}
 				if run := w.execute(ctx, Request{Kind: tc.want}); run.State != Done {
 					t.Errorf("%+v: the run is %s in step %s", tc, run.State, run.Step)
+				}
+				all, _ := readRecords(ctx, w.console().cluster)
+				if list := alarms(w.console().config(), all, policy.Status{}, checks); len(list) > 0 {
+					t.Errorf("%+v: found %+v after the run, expected no alarm", tc, list)
 				}
 				time.Sleep(time.Minute)
 			}
