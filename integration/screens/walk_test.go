@@ -41,38 +41,42 @@ func TestWalk(t *testing.T) {
 }
 
 // knownWalks have one step in each line. Each has shown a false screen.
-var knownWalks = map[string]string{
-	"serving-site-cut-off": `
+var knownWalks = map[string]struct {
+	steps           string
+	withoutDatabase bool
+}{
+	"serving-site-cut-off": {steps: `
 city-a: switchover to-remote --reason "…"
-demo isolate remote`,
+demo isolate remote`},
 
-	"override-to-nowhere": `
+	"override-to-nowhere": {steps: `
 city-a: override set --service shop 192.0.2.99 --unlisted --reason "…"
-city-a: override clear --service shop`,
+city-a: override clear --service shop`},
 
-	"override-to-a-dead-endpoint": `
+	"override-to-a-dead-endpoint": {steps: `
 demo fail city-b
 demo fail remote
-city-a: override set www.shop.example --site city-b --reason "…"`,
+city-a: override set www.shop.example --site city-b --reason "…"`},
 
-	"override-precedes-a-failback": `
+	// With the database, the uploads follow the override, and the failback is refused.
+	"override-precedes-a-failback": {withoutDatabase: true, steps: `
 city-a: switchover to-remote --reason "…"
 city-a: override set www.shop.example --site city-a --reason "…"
 city-a: failback to-remote --reason "…"
-city-a: override clear www.shop.example`,
+city-a: override clear www.shop.example`},
 
-	"drain-outlasts-a-failover": `
+	"drain-outlasts-a-failover": {steps: `
 city-a: drain site/city-b --reason "…"
 demo kill city-a city-b
-remote: failover to-remote --reason "…"`,
+remote: failover to-remote --reason "…"`},
 }
 
 func TestKnownWalks(t *testing.T) {
-	for name, steps := range knownWalks {
+	for name, known := range knownWalks {
 		t.Run(name, func(t *testing.T) {
 			tier.Soak(t, 3*time.Minute)
-			w := newWalk(t, true)
-			for step := range strings.SplitSeq(strings.TrimSpace(steps), "\n") {
+			w := newWalk(t, !known.withoutDatabase)
+			for step := range strings.SplitSeq(strings.TrimSpace(known.steps), "\n") {
 				if err := w.step(step); err != nil {
 					t.Errorf("%s: %v", step, err)
 				}
