@@ -60,6 +60,7 @@ city-a: override set www.shop.example --site city-b --reason "…"`},
 
 	// With the database, the uploads follow the override, and the failback is refused.
 	"override-precedes-a-failback": {withoutDatabase: true, steps: `
+city-a: replication run photos
 city-a: switchover to-remote --reason "…"
 city-a: override set www.shop.example --site city-a --reason "…"
 city-a: failback to-remote --reason "…"
