@@ -44,6 +44,7 @@ func TestWalk(t *testing.T) {
 var knownWalks = map[string]struct {
 	steps           string
 	withoutDatabase bool
+	answer          string // the site that serves after the steps; "": any
 }{
 	"serving-site-cut-off": {steps: `
 city-a: switchover to-remote --reason "…"
@@ -59,7 +60,7 @@ demo fail remote
 city-a: override set www.shop.example --site city-b --reason "…"`},
 
 	// With the database, the uploads follow the override, and the failback is refused.
-	"override-precedes-a-failback": {withoutDatabase: true, steps: `
+	"override-precedes-a-failback": {withoutDatabase: true, answer: "city-a", steps: `
 city-a: replication run photos
 city-a: switchover to-remote --reason "…"
 city-a: override set www.shop.example --site city-a --reason "…"
@@ -81,6 +82,9 @@ func TestKnownWalks(t *testing.T) {
 				if err := w.step(step); err != nil {
 					t.Errorf("%s: %v", step, err)
 				}
+			}
+			if found := balancers[w.view("remote").answer]; known.answer != "" && found != known.answer {
+				t.Errorf("found the answer %q, expected %s", found, known.answer)
 			}
 			w.comeToRest()
 		})
