@@ -14,6 +14,8 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const (
@@ -111,11 +113,11 @@ func printResults(name string, running []*server, results map[string]*result) {
 
 // dnsWorkload writes the zone and opens the balancers that the steered names' checks connect to.
 func dnsWorkload(dir string) (workload, func()) {
-	ln := must(net.Listen("tcp4", "127.0.0.1:0"))
-	port := ln.Addr().(*net.TCPAddr).Port
-	_ = ln.Close()
+	reserved, release, err := testkit.ReservePort()
+	port := int(must(reserved, err))
 	lns := []net.Listener{}
 	closeAll := func() {
+		release()
 		for _, l := range lns {
 			_ = l.Close()
 		}

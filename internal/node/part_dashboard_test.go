@@ -79,7 +79,7 @@ func (r *rig) writeCertificate() (*http.Client, string) {
 	}
 	r.write("tls.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	r.write("tls.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: source.Certificate().Raw})))
-	return source.Client(), source.Listener.Addr().String()
+	return source.Client(), testkit.FreeAddress(r.t).String()
 }
 
 // A copy of the cookie stops working on all nodes, for open event streams, and after a restart without peers.
