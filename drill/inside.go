@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/drill/sandbox"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )

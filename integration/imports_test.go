@@ -45,19 +45,19 @@ var mayImport = map[string][]string{
 	"store":                 {"safeguard/bounded", "safeguard/admit", "store/exclude"},
 	"store/exclude":         {},
 	"store/storetest":       {"store", "integration/lab/host", "integration/testkit"},
-	"recovery":              {"safeguard/bounded", "store", "store/exclude"},
+	"backup":                {"safeguard/bounded", "store", "store/exclude"},
 	"machine":               {"policy", "machine/nbd", "safeguard/bounded"},
 	"machine/nbd":           {},
-	"recovery/dblog":        {"store", "recovery", "database", "safeguard/bounded"},
-	"replication":           {"policy", "store", "store/exclude", "recovery", "recovery/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/objects", "replication/transfer"},
-	"replication/objects":   {"store", "store/exclude", "recovery", "replication/transfer"},
+	"backup/dblog":          {"store", "backup", "database", "safeguard/bounded"},
+	"replication":           {"policy", "store", "store/exclude", "backup", "backup/dblog", "database", "machine", "machine/nbd", "probe", "safeguard/bounded", "replication/objects", "replication/transfer"},
+	"replication/objects":   {"store", "store/exclude", "backup", "replication/transfer"},
 	"replication/appfolder": {"policy", "store"},
 	"replication/transfer":  {"store"},
 	"replication/restorer":  {"policy", "machine", "replication", "safeguard/bounded", "replication/transfer"},
 	"replication/fencer":    {"policy", "machine", "replication", "safeguard/bounded"},
-	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "recovery/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
+	"drill":                 {"policy", "plan", "probe", "database", "machine", "replication", "backup/dblog", "drill/sandbox", "safeguard/bounded", "replication/objects", "replication/transfer"},
 	"drill/sandbox":         {},
-	"plan":                  {"policy", "recovery", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded", "replication/appfolder"},
+	"plan":                  {"policy", "backup", "database/replicaset", "database", "database/lag", "database/register", "replication", "machine", "replication/fencer", "replication/restorer", "safeguard/bounded", "replication/appfolder"},
 	"promotion":             {"policy", "database/replicaset", "database", "database/lag", "database/register", "safeguard/bounded", "safeguard/admit"},
 	"database/register":     {"policy", "safeguard/bounded"},
 	"safeguard/admit":       {},
@@ -70,23 +70,23 @@ var mayImport = map[string][]string{
 	"internal/engine":       {"policy", "policy/decide", "cluster", "internal/clockguard", "zones/serial"},
 	"internal/disk":         {"policy", "cluster", "safeguard/bounded"},
 	"internal/observe":      {"policy", "internal/api"},
-	"internal/config":       {"policy", "plan", "promotion", "database", "machine", "database/lag", "bgp", "store", "store/exclude", "recovery", "replication", "zones", "zones/transfer", "zones/update", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/api", "internal/alert", "drill", "replication/appfolder"},
+	"internal/config":       {"policy", "plan", "promotion", "database", "machine", "database/lag", "bgp", "store", "store/exclude", "backup", "replication", "zones", "zones/transfer", "zones/update", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/api", "internal/alert", "drill", "replication/appfolder"},
 	"internal/setup":        {"policy", "database", "safeguard/bounded", "internal/config", "internal/disk", "deploy", "replication", "replication/appfolder"},
 	"internal/summary":      {"policy"},
 	"internal/report":       {"policy", "cluster"},
 	"internal/api":          {"policy", "plan", "promotion", "database/lag", "bgp", "replication", "probe/link", "zones", "safeguard/bounded", "internal/report", "internal/summary", "safeguard/admit", "replication/restorer", "drill", "zones/serial", "zones/rollover", "replication/appfolder"},
-	"internal/web":          {"policy", "plan", "promotion", "database/lag", "probe/link", "drill", "recovery", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
+	"internal/web":          {"policy", "plan", "promotion", "database/lag", "probe/link", "drill", "backup", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
 	"internal/alert":        {"policy", "safeguard/bounded"},
 	"internal/notify":       {"policy", "cluster", "internal/alert", "internal/api", "internal/summary"},
 	"internal/node":         {"policy", "safeguard/admit", "database/replicaset", "plan", "promotion", "database/register", "database", "database/lag", "bgp", "replication", "policy/decide", "zones", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/config", "internal/agent", "internal/api", "internal/alert", "internal/clockguard", "internal/disk", "internal/engine", "internal/notify", "internal/observe", "internal/report", "internal/summary", "internal/web", "cluster", "store", "replication/fencer", "replication/restorer", "drill", "zones/serial", "zones/rollover", "internal/delegation", "zones/transfer", "zones/update", "replication/appfolder"},
 	"deploy":                {},
 	"internal/demo":         {"policy", "deploy", "internal/config", "internal/api"},
-	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "recovery", "recovery/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "safeguard/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node", "replication/appfolder"},
+	"internal/doctor":       {"policy", "machine", "plan", "cluster", "database", "probe", "probe/hosts", "probe/link", "backup", "backup/dblog", "replication", "store", "zones", "internal/alert", "internal/api", "safeguard/bounded", "internal/clockguard", "internal/config", "internal/delegation", "internal/node", "replication/appfolder"},
 	"internal/delegation":   {"zones"},
 	"docs":                  {},
-	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "database/lag", "recovery", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "safeguard/bounded", "internal/report", "internal/summary", "internal/web", "safeguard/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover", "replication/objects", "replication/transfer"},
+	"cmd/pharos":            {"integration/coverage", "docs", "machine", "store", "policy", "plan", "promotion", "database", "database/lag", "backup", "replication", "probe/link", "policy/decide", "zones", "internal/config", "internal/setup", "internal/api", "internal/node", "internal/demo", "internal/delegation", "internal/doctor", "safeguard/bounded", "internal/report", "internal/summary", "internal/web", "safeguard/admit", "replication/restorer", "drill", "drill/sandbox", "zones/serial", "zones/rollover", "replication/objects", "replication/transfer"},
 	"integration":           {},
-	"integration/bench":     {"plan", "recovery", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit", "replication/transfer"},
+	"integration/bench":     {"plan", "backup", "replication", "store", "internal/api", "integration/lab/host", "integration/lab/wan", "integration/testkit", "replication/transfer"},
 	"integration/bgp":       {},
 	"integration/dashboard": {},
 	"integration/faults":    {},
@@ -95,7 +95,7 @@ var mayImport = map[string][]string{
 	"integration/systemd":   {"integration/lab/host", "integration/testkit"},
 	"integration/cloud":     {},
 	"integration/checks":    {},
-	"integration/recovery":  {},
+	"integration/backup":    {},
 	"integration/stories":   {},
 	"integration/screens":   {},
 
@@ -121,7 +121,7 @@ var mayImport = map[string][]string{
 	"integration/simulation": {"policy", "policy/decide", "cluster", "internal/engine", "internal/summary", "zones/serial"},
 
 	"examples/shop/app":      {},
-	"integration/shop":       {"policy", "plan", "recovery", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
+	"integration/shop":       {"policy", "plan", "backup", "replication", "internal/alert", "internal/api", "internal/summary", "integration/lab/lab", "integration/testkit", "integration/shop/judge"},
 	"integration/shop/judge": {"policy", "plan", "promotion", "database", "database/lag", "replication", "internal/alert", "internal/summary"},
 
 	"integration/lab":       {"integration/lab/lab"},
@@ -142,8 +142,8 @@ var testsMayImport = map[string][]string{
 	"promotion":             {"database/databasetest"},
 	"database/replicaset":   {"database/databasetest"},
 	"replication/fencer":    {"integration/hypervisor"},
-	"recovery":              {"store/storetest"},
-	"recovery/dblog":        {"store/storetest"},
+	"backup":                {"store/storetest"},
+	"backup/dblog":          {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"replication/objects":   {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host", "integration/situations"},
@@ -152,8 +152,8 @@ var testsMayImport = map[string][]string{
 	"integration/bgp":       {"bgp", "integration/lab/cores", "integration/lab/host"},
 	"integration/links":     {"probe/link", "integration/lab/lab"},
 	"integration/dashboard": {"integration/lab/host", "internal/api"},
-	"integration/recovery":  {"integration/lab/host", "database", "store", "store/storetest", "recovery", "recovery/dblog", "replication", "replication/transfer"},
-	"integration/symlinks":  {"store", "recovery", "replication/transfer"},
+	"integration/backup":    {"integration/lab/host", "database", "store", "store/storetest", "backup", "backup/dblog", "replication", "replication/transfer"},
+	"integration/symlinks":  {"store", "backup", "replication/transfer"},
 	"integration/faults":    {"policy", "cluster", "internal/node", "integration/lab/host", "integration/lab/lab"},
 	"integration/packages":  {"integration/lab/host"},
 	"integration/cloud":     {"integration/lab/host"},
@@ -161,7 +161,7 @@ var testsMayImport = map[string][]string{
 	"integration/screens":   {"integration/lab/host", "integration/situations"},
 	"integration/stories":   {"integration/lab/lab", "integration/lab/wan"},
 
-	"integration/machines": {"machine", "machine/nbd", "replication", "replication/restorer", "plan", "recovery", "integration/hypervisor", "store/storetest"},
+	"integration/machines": {"machine", "machine/nbd", "replication", "replication/restorer", "plan", "backup", "integration/hypervisor", "store/storetest"},
 
 	"integration/shop": {"plan"},
 
@@ -278,7 +278,7 @@ func TestPolicyHasNoCommands(t *testing.T) {
 
 // TestGoroutinesAreSupervised checks that replication, plans and the dashboard start no goroutine whose panic would end the process.
 func TestGoroutinesAreSupervised(t *testing.T) {
-	for _, pkg := range []string{"replication", "replication/objects", "replication/restorer", "recovery", "recovery/dblog", "store", "database", "database/replicaset", "plan", "drill", "internal/web"} {
+	for _, pkg := range []string{"replication", "replication/objects", "replication/restorer", "backup", "backup/dblog", "store", "database", "database/replicaset", "plan", "drill", "internal/web"} {
 		paths, err := filepath.Glob("../" + pkg + "/*.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("found no files in %s: %v", pkg, err)

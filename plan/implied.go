@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -91,7 +91,7 @@ func (x *execution) method() string {
 	}
 	state := "its latest backup"
 	if !x.run.At.IsZero() {
-		state = recovery.FormatTime(x.run.At) + " UTC"
+		state = backup.FormatTime(x.run.At) + " UTC"
 	}
 	place, _ := x.plan.Restorable[0].PlaceAt(string(x.run.To))
 	replaced := place.Path

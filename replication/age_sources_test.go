@@ -17,9 +17,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -29,7 +29,7 @@ import (
 type agedSource interface {
 	method
 	// checkRestore returns an error unless a recovery point has the data that the source had then.
-	checkRestore(ctx context.Context, stored storedPoints, p recovery.Point) error
+	checkRestore(ctx context.Context, stored storedPoints, p backup.Point) error
 }
 
 // advanceClock follows each backup. kopia orders the changes of a recovery point by their times, and a simulated
@@ -66,7 +66,7 @@ func (c *changing) change() (offset, length int) {
 	return offset, length
 }
 
-func (c *changing) compare(p recovery.Point, restored []byte) error {
+func (c *changing) compare(p backup.Point, restored []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range slices.Backward(c.sums) {
@@ -89,24 +89,24 @@ func (s agedFiles) run(ctx context.Context, j *job, r request, p *transfer.Progr
 	return s.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, s)
 }
 
-func (s agedFiles) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+func (s agedFiles) backup(ctx context.Context, r *pointRun) (backup.Point, error) {
 	defer advanceClock()
 	s.change()
 	for i, content := range slices.Collect(slices.Chunk(s.data, agedFileSize)) {
 		file := filepath.Join(s.Source.Dir, fmt.Sprintf("%02d/%d", i/10, i%10))
 		if former, _ := os.ReadFile(file); !bytes.Equal(former, content) {
 			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, content, 0o600)); err != nil {
-				return recovery.Point{}, err
+				return backup.Point{}, err
 			}
 		}
 	}
 	return s.pointMethod.backup(ctx, r)
 }
 
-func (s agedFiles) checkRestore(ctx context.Context, stored storedPoints, p recovery.Point) error {
+func (s agedFiles) checkRestore(ctx context.Context, stored storedPoints, p backup.Point) error {
 	to := s.Source.Dir + ".restored"
 	defer func() { _ = os.RemoveAll(to) }()
-	if _, err := stored.Restore(ctx, p, recovery.RestoreOptions{To: to}, new(transfer.Progress)); err != nil {
+	if _, err := stored.Restore(ctx, p, backup.RestoreOptions{To: to}, new(transfer.Progress)); err != nil {
 		return err
 	}
 	var all []byte
@@ -144,17 +144,17 @@ func (s *agedMachine) Data(offset, length int64, found func(offset, length int64
 	return nil
 }
 
-func (s *agedMachine) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+func (s *agedMachine) backup(ctx context.Context, r *pointRun) (backup.Point, error) {
 	defer advanceClock()
 	points, err := r.points.Points(ctx)
 	if err != nil {
-		return recovery.Point{}, err
+		return backup.Point{}, err
 	}
 	offset, length := s.change()
 	s.dirty = append(s.dirty, [2]int64{int64(offset), int64(length)})
-	m := recovery.Machine{Definition: []byte("<domain/>"), Disks: []recovery.Disk{{Name: "vda", Reader: s, Reason: recovery.NewDisk}}}
+	m := backup.Machine{Definition: []byte("<domain/>"), Disks: []backup.Disk{{Name: "vda", Reader: s, Reason: backup.NewDisk}}}
 	if len(points) > 0 {
-		m.Base, m.Disks[0].Reason = points[recovery.Latest(points)], ""
+		m.Base, m.Disks[0].Reason = points[backup.Latest(points)], ""
 		m.Disks[0].Changed = func(found func(offset, length int64)) error {
 			for _, extent := range s.dirty {
 				found(extent[0], extent[1])
@@ -162,14 +162,14 @@ func (s *agedMachine) backup(ctx context.Context, r *pointRun) (recovery.Point, 
 			return nil
 		}
 	}
-	point, err := r.store(ctx, recovery.MachineSource(m))
+	point, err := r.store(ctx, backup.MachineSource(m))
 	if err == nil {
 		s.dirty = nil
 	}
 	return point, err
 }
 
-func (s *agedMachine) checkRestore(ctx context.Context, stored storedPoints, p recovery.Point) error {
+func (s *agedMachine) checkRestore(ctx context.Context, stored storedPoints, p backup.Point) error {
 	m, err := stored.OpenMachine(ctx, p)
 	if err != nil {
 		return err
@@ -238,7 +238,7 @@ func (s agedDatabase) run(ctx context.Context, j *job, r request, p *transfer.Pr
 	return s.makeBase(ctx, &pointRun{request: r, job: j, progress: p}, s)
 }
 
-func (s agedDatabase) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+func (s agedDatabase) backup(ctx context.Context, r *pointRun) (backup.Point, error) {
 	defer advanceClock()
 	s.change()
 	piece, _ := s.piece(s.pieceAt(time.Now()))
@@ -249,13 +249,13 @@ func (s agedDatabase) backup(ctx context.Context, r *pointRun) (recovery.Point, 
 }
 
 // checkRestore also reads the log up to the next base backup, or the part that a trimmed base backup keeps.
-func (s agedDatabase) checkRestore(ctx context.Context, stored storedPoints, p recovery.Point) error {
+func (s agedDatabase) checkRestore(ctx context.Context, stored storedPoints, p backup.Point) error {
 	var base bytes.Buffer
 	if err := errors.Join(stored.CopyFile(ctx, p, BaseName, &base), s.compare(p, base.Bytes())); err != nil {
 		return err
 	}
 	end := p.CompleteAt
-	if i := slices.IndexFunc(stored.list, func(o recovery.Point) bool { return o.Serial == p.Serial }); i > 0 && !p.Trimmed(stored.list) {
+	if i := slices.IndexFunc(stored.list, func(o backup.Point) bool { return o.Serial == p.Serial }); i > 0 && !p.Trimmed(stored.list) {
 		end = stored.list[i-1].CompleteAt
 	} else if i > 0 && time.Since(p.End) < s.Points.Retention.Log {
 		return errors.New("its log has expired early")

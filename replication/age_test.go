@@ -31,10 +31,10 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -45,7 +45,7 @@ var agedDays = flag.Int("days", 400, "the days through which TestAgeing lives")
 
 // The retention is reached after 186 days.
 var (
-	agedRetention = recovery.Retention{Daily: 7, Weekly: 4, Monthly: 6, Log: 14 * oneDay}
+	agedRetention = backup.Retention{Daily: 7, Weekly: 4, Monthly: 6, Log: 14 * oneDay}
 	agedLock      = store.Lock{Period: 7 * oneDay}
 )
 
@@ -307,7 +307,7 @@ func (d *agedDeployment) restoreAll() {
 			}
 		}
 	})
-	restore := func(i int, points []recovery.Point) {
+	restore := func(i int, points []backup.Point) {
 		for _, p := range points {
 			if err := d.jobs[i].method.(agedSource).checkRestore(ctx, opened[i], p); err != nil {
 				d.t.Errorf("%s at %v: %v", d.jobs[i].dataset.Name, p.Time, err)

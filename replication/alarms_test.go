@@ -7,8 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -46,7 +46,7 @@ type Choice struct {
 	Key     string `json:"key,omitempty"`        // fingerprint
 	// Machine is nil unless the dataset is a machine.
 	Machine *machine.Needs `json:"machine,omitempty"`
-	// ServerNeeds is that of recovery.Point.
+	// ServerNeeds is that of backup.Point.
 	ServerNeeds string `json:"server_needs,omitempty"`
 
 	unverified bool // the state in the store does not cover the log
@@ -141,7 +141,7 @@ func utcSecond(t time.Time) string { return t.UTC().Format(time.DateTime) }
 type pointCopy struct {
 	method
 	dataset, store, key string
-	points              []recovery.Point // the latest first; at least one
+	points              []backup.Point // the latest first; at least one
 	state               State
 	timelines           dblog.Timelines
 	asOf                time.Time
@@ -180,7 +180,7 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 		copies[i].unread = unread
 	}
 	if copies = slices.DeleteFunc(copies, func(c pointCopy) bool { return c.points == nil }); len(copies) == 0 {
-		return nil, cmp.Or(errors.Join(errs...), recovery.ErrNone)
+		return nil, cmp.Or(errors.Join(errs...), backup.ErrNone)
 	}
 	return copies, nil
 }
@@ -205,7 +205,7 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 	}
 	defer stored.Close()
 	if len(stored.list) == 0 {
-		return c, recovery.ErrNone
+		return c, backup.ErrNone
 	}
 	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list, asOf: d.asOf}
 	c.unlisted = unlisted
@@ -261,7 +261,7 @@ func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 	if at.IsZero() && restored.After(best.Until) {
 		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
 	}
-	better := func(p recovery.Point) bool { return p.Damage == "" && p.Time.After(best.Until) && !p.Time.After(at) }
+	better := func(p backup.Point) bool { return p.Damage == "" && p.Time.After(best.Until) && !p.Time.After(at) }
 	for i, stored := range copies {
 		if slices.ContainsFunc(stored.points, better) { // the refusal offers it in place of a lost or damaged one
 			best.Warning = joinReasons(best.Warning, refusals[i])
@@ -298,13 +298,13 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 	if db, is := s.method.(databaseMethod); is {
 		return s.chooseLog(db, at)
 	}
-	i := recovery.Latest(s.points)
+	i := backup.Latest(s.points)
 	if !at.IsZero() {
-		i = recovery.Select(s.points, at)
+		i = backup.Select(s.points, at)
 	}
 	if i < 0 {
 		first := s.points[len(s.points)-1].ShownTime()
-		return Choice{}, fmt.Errorf("the first recovery point is of %s: restore to that time or a later one", recovery.FormatTime(first))
+		return Choice{}, fmt.Errorf("the first recovery point is of %s: restore to that time or a later one", backup.FormatTime(first))
 	}
 	lost, damage := s.state.lostAfter(s.points, s.points[i], at), s.points[i].DamageText()
 	if lost != "" && !at.IsZero() {
@@ -313,19 +313,19 @@ func (s pointCopy) choose(at time.Time) (Choice, error) {
 	if lost == "" && damage == "" {
 		return s.choice(s.points[i]), nil
 	}
-	intact := slices.IndexFunc(s.points[i:], func(p recovery.Point) bool { return p.Damage == "" })
+	intact := slices.IndexFunc(s.points[i:], func(p backup.Point) bool { return p.Damage == "" })
 	switch {
 	case intact < 0:
 		return Choice{}, fmt.Errorf("%s, and no earlier one is intact: restore its other files with --to", damage)
 	case !at.IsZero():
-		return Choice{}, fmt.Errorf("%s: restore to %s, or its other files with --to", damage, recovery.FormatTime(s.points[i+intact].ShownTime()))
+		return Choice{}, fmt.Errorf("%s: restore to %s, or its other files with --to", damage, backup.FormatTime(s.points[i+intact].ShownTime()))
 	}
 	c := s.choice(s.points[i+intact])
 	c.Warning, c.Behind = joinReasons(lost, damage, c.Warning), true
 	return c, nil
 }
 
-func (s pointCopy) choice(p recovery.Point) Choice {
+func (s pointCopy) choice(p backup.Point) Choice {
 	var warning string
 	if p.Suspect != nil {
 		warning = "the recovery point is suspect: " + ChangeText(p.Suspect)

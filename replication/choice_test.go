@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 func hourOfChoice(h float64) time.Time {
@@ -20,7 +20,7 @@ func hourOfChoice(h float64) time.Time {
 func filesIn(store string, hours ...float64) pointCopy {
 	c := pointCopy{method: pointMethod{}, dataset: "data", store: store}
 	for i, h := range hours {
-		p := recovery.Point{Time: hourOfChoice(h), End: hourOfChoice(h)}
+		p := backup.Point{Time: hourOfChoice(h), End: hourOfChoice(h)}
 		p.Serial = uint64(len(hours) - i)
 		c.points = append(c.points, p)
 	}
@@ -285,7 +285,7 @@ func TestTargetsForPlace(t *testing.T) {
 // TestSpaceForLog has a base backup of 1,000 bytes a day, and 65,536 bytes of log between them.
 func TestSpaceForLog(t *testing.T) {
 	day := func(n float64) time.Time { return time.Unix(int64(n*86400), 0) }
-	s := pointCopy{points: make([]recovery.Point, 2)}
+	s := pointCopy{points: make([]backup.Point, 2)}
 	for i := range s.points {
 		s.points[i].Time, s.points[i].End, s.points[i].Position = day(float64(2-i)), day(float64(2-i)), fmt.Sprintf("s/%016X", (2-i)<<16)
 	}

@@ -4,11 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 )
 
 func TestMisdatedBaseBackupKeepsTheLog(t *testing.T) {
-	points := make([]recovery.Point, 3) // the last by its time was made last, with a clock that was behind
+	points := make([]backup.Point, 3) // the last by its time was made last, with a clock that was behind
 	points[0].Position, points[1].Position, points[2].Position = "1/02", "1/01", "1/03"
 	if got := neededLog(points).From; got != "1/01" {
 		t.Errorf("the log is kept from %s, expected 1/01", got)

@@ -44,7 +44,7 @@ type Dataset struct {
 	RPO         time.Duration    // the goal; 0 if there is none
 	Exclude     exclude.Patterns // of a copy, or of the recovery points of a path
 	Deletes     bool             // propagate deletes
-	MaxChange   float64          // share of the target that a run may overwrite or delete; see also recovery.Source
+	MaxChange   float64          // share of the target that a run may overwrite or delete; see also backup.Source
 	Trash       time.Duration    // how long overwritten and deleted objects are kept
 	Bandwidth   uint64           // bits per second; 0: no limit
 	RunOn       string           // the only node that copies; empty: any

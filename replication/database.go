@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -180,7 +180,7 @@ func (m databaseMethod) makeBase(ctx context.Context, run *pointRun, source poin
 }
 
 // logAt returns the log of a database, which is stored beside its base backups.
-func logAt(base recovery.Options) dblog.Log {
+func logAt(base backup.Options) dblog.Log {
 	return dblog.Log{Store: base.Store, Prefix: strings.TrimSuffix(base.Prefix, baseFolder) + logFolder, Key: base.Key, Dataset: base.Dataset}
 }
 
@@ -195,12 +195,12 @@ func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_
 }
 
 // backup makes a base backup of the primary.
-func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point, error) {
+func (m databaseMethod) backup(ctx context.Context, r *pointRun) (backup.Point, error) {
 	primary, err := logCopy{job: r.job, method: m}.primary(ctx, database.Observe(ctx, m.db.Engine, m.db.Logins))
 	if r.accept && errors.Is(err, errReplaced) {
 		r.job.report(func(s *State) { s.LogSource.Since = time.Now() }) // later than the order of the restore
 	} else if err != nil {
-		return recovery.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
+		return backup.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
 	}
 	if r.accept {
 		r.job.report(func(s *State) {
@@ -211,14 +211,14 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 	}
 	server, err := m.server(r.job, primary.Login, dblog.Options{Log: logAt(r.points.Options()), Last: r.job.status().storedEnd()})
 	if err != nil {
-		return recovery.Point{}, err
+		return backup.Point{}, err
 	}
 	base, err := server.StartBaseBackup(ctx)
 	if errors.Is(err, dblog.ErrSynchronous) {
 		err = &objects.BlockedError{Reason: err.Error()}
 	}
 	if err != nil {
-		return recovery.Point{}, err
+		return backup.Point{}, err
 	}
 	defer func() { _ = base.Close() }()
 	if base.Server != "" {
@@ -228,9 +228,9 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (recovery.Point
 }
 
 // storeBase makes a recovery point of a base backup, once its log is stored.
-func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.BaseBackup) (recovery.Point, error) {
-	var note recovery.LogNote
-	source := recovery.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
+func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.BaseBackup) (backup.Point, error) {
+	var note backup.LogNote
+	source := backup.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
 		if note.CompleteAt, err = r.job.waitForLog(ctx, logAt(r.points.Options()), base); err == nil {
 			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention, r.job.status().Branches)
 		}
@@ -242,8 +242,8 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 		// Its log can begin a branch too, after which only the size may change freely.
 		source.MaxChange = new(1.0)
 	}
-	source.Replaces = func(h recovery.History) bool { return m.replaces(base, h, r.job.status().State) }
-	source.Log = func() (string, recovery.LogNote) { return base.EndPosition(), note }
+	source.Replaces = func(h backup.History) bool { return m.replaces(base, h, r.job.status().State) }
+	source.Log = func() (string, backup.LogNote) { return base.EndPosition(), note }
 	point, err := r.store(ctx, source)
 	if err == nil {
 		r.job.report(func(s *State) { s.TablesAtRisk = base.Inexact })
@@ -252,7 +252,7 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 }
 
 // waitForLog returns when the log that a base backup needs is stored, however far that is behind: the status has the reason.
-// It fails if the log has passed the backup with a gap. completeAt is that of recovery.LogNote.
+// It fails if the log has passed the backup with a gap. completeAt is that of backup.LogNote.
 func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBackup) (completeAt string, _ error) {
 	const markTime = 5 * time.Second // for which a stored log waits for the mark of a server that may be lost
 	ended := time.Now()
@@ -298,7 +298,7 @@ func (m databaseMethod) expire(ctx context.Context, r *pointRun) error {
 	}
 	r.missesObjects = r.missesObjects || !state.Damage.explains(before, unknown)
 	expired := r.points.Expire(ctx, m.Points.Retention, state.withGaps(unknown...).gaps()...)
-	if expired != nil && !errors.Is(expired, recovery.ErrNotFreed) {
+	if expired != nil && !errors.Is(expired, backup.ErrNotFreed) {
 		return expired
 	}
 	all, err := r.points.Points(ctx)
@@ -323,7 +323,7 @@ func (s State) gaps() []time.Time {
 
 // neededLog returns the part of the log that base backups need. The earliest position is not always that of the
 // base backup with the earliest time, because a clock may have been wrong.
-func neededLog(points []recovery.Point) (n dblog.Needed) {
+func neededLog(points []backup.Point) (n dblog.Needed) {
 	for _, p := range slices.SortedFunc(slices.Values(points), byPosition) {
 		if n.From = p.Position; !p.Trimmed(points) {
 			break
@@ -334,7 +334,7 @@ func neededLog(points []recovery.Point) (n dblog.Needed) {
 }
 
 // withTrimmed returns the state with a gap after each base backup whose log is deleted.
-func (s State) withTrimmed(points []recovery.Point) State {
+func (s State) withTrimmed(points []backup.Point) State {
 	for _, p := range points {
 		if p.Trimmed(points) {
 			s = s.withGaps(dblog.Mark{Time: p.End.Add(1), Position: p.CompleteAt})
@@ -350,4 +350,4 @@ func (s State) withGaps(ends ...dblog.Mark) State {
 	return s
 }
 
-func byPosition(a, b recovery.Point) int { return cmp.Compare(a.Position, b.Position) }
+func byPosition(a, b backup.Point) int { return cmp.Compare(a.Position, b.Position) }

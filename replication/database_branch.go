@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // LogSource is the member of a database whose log was stored last.
@@ -148,7 +148,7 @@ func (j logCopy) explainFormer(member string, err error) error {
 	return fmt.Errorf("%s is a former primary: %w: rebuild it as a replica, or keep its data with '%s'", member, err, j.status().AcceptCommand())
 }
 
-func baseOf(p recovery.Point) dblog.Base { return dblog.Base{Position: p.Position, End: p.EndPosition} }
+func baseOf(p backup.Point) dblog.Base { return dblog.Base{Position: p.Position, End: p.EndPosition} }
 
 // timelines reads the branches of the log for a restore to a time.
 func (s storedPoints) timelines(ctx context.Context, at time.Time) (dblog.Timelines, error) {
@@ -160,7 +160,7 @@ func (s storedPoints) timelines(ctx context.Context, at time.Time) (dblog.Timeli
 }
 
 // ancestor returns the index of the first of some base backups that leads to the state at a time.
-func (m databaseMethod) ancestor(points []recovery.Point, candidates []int, lines dblog.Timelines, at time.Time) (int, error) {
+func (m databaseMethod) ancestor(points []backup.Point, candidates []int, lines dblog.Timelines, at time.Time) (int, error) {
 	var bases []dblog.Base
 	for _, i := range candidates {
 		bases = append(bases, baseOf(points[i]))
@@ -168,7 +168,7 @@ func (m databaseMethod) ancestor(points []recovery.Point, candidates []int, line
 	i := lines.Ancestor(bases, at)
 	if i < 0 {
 		return 0, fmt.Errorf("the base backups of %s until %s have changes that a restore has abandoned: see 'pharos backup list %[1]s', and name another time",
-			m.Name, recovery.FormatTime(points[candidates[0]].ShownTime()))
+			m.Name, backup.FormatTime(points[candidates[0]].ShownTime()))
 	}
 	return candidates[i], nil
 }

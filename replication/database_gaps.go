@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // traceLog returns the state of a database with the gaps that the names of its pieces show, and the timelines for a restore
@@ -29,7 +29,7 @@ func (m databaseMethod) traceLog(ctx context.Context, stored storedPoints, at, s
 }
 
 // allGaps is gapSearch.run for all base backups, which must be dated. The damaged pieces count as missing.
-func (m databaseMethod) allGaps(ctx context.Context, s State, log dblog.Log, points []recovery.Point, damaged []dblog.Piece) ([]dblog.Mark, error) {
+func (m databaseMethod) allGaps(ctx context.Context, s State, log dblog.Log, points []backup.Point, damaged []dblog.Piece) ([]dblog.Mark, error) {
 	lines, err := log.Timelines(ctx, words.Each(points, baseOf), time.Time{})
 	if err != nil {
 		return nil, err
@@ -49,8 +49,8 @@ type gapSearch struct {
 const ownLogMissing = "the log that was written meanwhile is incomplete"
 
 // run returns the last restorable mark before each gap. The points begin with the latest. See traceLog for since.
-func (g gapSearch) run(ctx context.Context, points []recovery.Point, since time.Time) (gaps []dblog.Mark, _ error) {
-	var next *recovery.Point // the next base backup that can be restored
+func (g gapSearch) run(ctx context.Context, points []backup.Point, since time.Time) (gaps []dblog.Mark, _ error) {
+	var next *backup.Point // the next base backup that can be restored
 	for i, p := range points {
 		if p.Damage != "" {
 			continue
@@ -76,10 +76,10 @@ func (g gapSearch) run(ctx context.Context, points []recovery.Point, since time.
 }
 
 // ownEnd returns the position up to which a base backup needs the log for its own time; "" if that is not known.
-func ownEnd(p recovery.Point) string { return cmp.Or(p.CompleteAt, p.EndPosition) }
+func ownEnd(p backup.Point) string { return cmp.Or(p.CompleteAt, p.EndPosition) }
 
 // targets returns the positions that the log must reach from a base backup. next may be nil.
-func (g gapSearch) targets(p recovery.Point, next *recovery.Point) []string {
+func (g gapSearch) targets(p backup.Point, next *backup.Point) []string {
 	end := g.state.endFor(p.End)
 	if promised := end.Time.After(p.End) && !p.End.Before(g.state.LogKnown); !promised {
 		return []string{ownEnd(p)}
@@ -97,7 +97,7 @@ func (g gapSearch) targets(p recovery.Point, next *recovery.Point) []string {
 	return append(all, cmp.Or(end.Position, ownEnd(p)))
 }
 
-func (g gapSearch) firstGap(ctx context.Context, p recovery.Point, targets []string) (*dblog.Mark, error) {
+func (g gapSearch) firstGap(ctx context.Context, p backup.Point, targets []string) (*dblog.Mark, error) {
 	for _, to := range targets {
 		if to == "" {
 			continue

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // replaces reports whether a base backup is of another server than the latest good one.
-func (m databaseMethod) replaces(base *dblog.BaseBackup, h recovery.History, s State) bool {
+func (m databaseMethod) replaces(base *dblog.BaseBackup, h backup.History, s State) bool {
 	good := h.LatestGood()
 	if m.db.Engine == database.PostgreSQL {
 		return baseOf(good).OtherSystem(dblog.Base{Position: base.Position})
@@ -20,7 +20,7 @@ func (m databaseMethod) replaces(base *dblog.BaseBackup, h recovery.History, s S
 	// The members of MariaDB share no identity, so several facts stand in for it.
 	installed := setUpOf(base.Server)
 	continuesLog := !s.Base.IsZero() && s.Suspect == nil
-	known := slices.ContainsFunc(h.Good, func(p recovery.Point) bool { return setUpOf(p.Server).Equal(installed) })
+	known := slices.ContainsFunc(h.Good, func(p backup.Point) bool { return setUpOf(p.Server).Equal(installed) })
 	switch {
 	case good.Server == "": // earlier programs have not noted it
 		return false
@@ -36,11 +36,11 @@ func (m databaseMethod) replaces(base *dblog.BaseBackup, h recovery.History, s S
 	return true
 }
 
-// setUpOf returns the time in a recovery.Point.Server of MariaDB, which follows the name of the member.
+// setUpOf returns the time in a backup.Point.Server of MariaDB, which follows the name of the member.
 func setUpOf(server string) time.Time {
 	seconds, _ := strconv.ParseInt(server[strings.LastIndex(server, " ")+1:], 10, 64) // 0 if it is not known
 	return time.Unix(seconds, 0)
 }
 
 // ofOtherServer reports whether a base backup must not be the latest state until an operator accepts its server.
-func ofOtherServer(p recovery.Point) bool { return p.Suspect != nil && p.Suspect.Replaced }
+func ofOtherServer(p backup.Point) bool { return p.Suspect != nil && p.Suspect.Replaced }

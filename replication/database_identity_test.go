@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 func TestWhichMariaDBIsAnotherServer(t *testing.T) {
@@ -36,7 +36,7 @@ func TestWhichMariaDBIsAnotherServer(t *testing.T) {
 		{name: "replica in a new pair", good: []string{first}, server: later, origin: behind, want: true},
 		{name: "promoted after another server", good: []string{second, first}, afterOther: true, server: second, origin: replica, want: true},
 	} {
-		var h recovery.History
+		var h backup.History
 		var s State
 		h.Last.Time, h.Last.Transactions = time.Unix(500, 0), 50
 		for i, server := range tc.good {
@@ -44,7 +44,7 @@ func TestWhichMariaDBIsAnotherServer(t *testing.T) {
 			h.Good = append(h.Good, h.Last)
 		}
 		if tc.afterOther {
-			h.Last.Suspect = &recovery.Change{Replaced: true}
+			h.Last.Suspect = &backup.Change{Replaced: true}
 		}
 		if tc.continuesLog {
 			s.Base = time.Now()

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -159,10 +159,10 @@ func joinReasons(all ...string) string {
 }
 
 // stateFor returns s, or no state if the last base backup before a time belongs to a state that was lost.
-func stateFor(at time.Time, points []recovery.Point, s State) State {
-	i := slices.IndexFunc(points, func(p recovery.Point) bool { return !p.End.After(at) })
+func stateFor(at time.Time, points []backup.Point, s State) State {
+	i := slices.IndexFunc(points, func(p backup.Point) bool { return !p.End.After(at) })
 	if at.IsZero() {
-		i = recovery.Latest(points)
+		i = backup.Latest(points)
 	}
 	if i >= 0 && points[i].End.Before(s.LogKnown) {
 		return State{}
@@ -171,7 +171,7 @@ func stateFor(at time.Time, points []recovery.Point, s State) State {
 }
 
 // chooseBase returns the index of the latest base backup that the request permits, and that leads to its state.
-func (m databaseMethod) chooseBase(r RestoreRequest, points []recovery.Point, ranges []Range, lines dblog.Timelines) (int, error) {
+func (m databaseMethod) chooseBase(r RestoreRequest, points []backup.Point, ranges []Range, lines dblog.Timelines) (int, error) {
 	if err := checkTime(ranges, lines.Outages(), r.At); err != nil && !r.At.IsZero() && r.Base.IsZero() { // a gap may have an inexact log
 		return 0, fmt.Errorf("can't restore %s to %s: %w", m.Name, r.At.UTC().Format(time.DateTime), err)
 	}
@@ -222,14 +222,14 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 
 // readBase returns the content of a base backup, and calls copied after its last byte. The caller must call end, which returns
 // the damage that has made a reader fail, or nil.
-func (s storedPoints) readBase(ctx context.Context, base recovery.Point, p *transfer.Progress, copied func()) (_ io.Reader, end func() error) {
+func (s storedPoints) readBase(ctx context.Context, base backup.Point, p *transfer.Progress, copied func()) (_ io.Reader, end func() error) {
 	content, w := io.Pipe()
 	var damage error
 	stop := start(ctx, func(ctx context.Context) {
 		err := s.CopyFile(ctx, base, BaseName, w)
 		if err == nil {
 			copied()
-		} else if errors.Is(err, recovery.ErrDamaged) {
+		} else if errors.Is(err, backup.ErrDamaged) {
 			damage = err
 		}
 		w.CloseWithError(err)
@@ -279,7 +279,7 @@ func (s State) logEnds() []dblog.Mark {
 
 // ranges joins the base backups that the same part of the log continues. The points begin with the latest, and the ranges
 // with the earliest.
-func ranges(points []recovery.Point, s State) []Range {
+func ranges(points []backup.Point, s State) []Range {
 	var all []Range
 	ends := s.logEnds()
 	for _, p := range slices.Backward(points) {
@@ -346,7 +346,7 @@ func intoRange(all []Range, at time.Time) time.Time {
 
 func (r Range) String() string {
 	if r.first() > r.last() { // it has no whole second
-		return recovery.FormatTime(r.From) + " to " + recovery.FormatTime(r.To)
+		return backup.FormatTime(r.From) + " to " + backup.FormatTime(r.To)
 	}
 	return r.first() + " to " + r.last()
 }

@@ -6,14 +6,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 )
 
 func TestRanges(t *testing.T) {
 	day := time.Date(2026, 12, 17, 0, 0, 0, 0, time.UTC)
 	hour := func(h float64) time.Time { return day.Add(time.Duration(h * float64(time.Hour))) }
-	points := []recovery.Point{{End: hour(21)}, {End: hour(12)}, {End: hour(6)}, {End: hour(3)}} // the latest first
+	points := []backup.Point{{End: hour(21)}, {End: hour(12)}, {End: hour(6)}, {End: hour(3)}} // the latest first
 	state := State{LogState: LogState{LogEnds: []dblog.Mark{{Time: hour(8)}, {Time: hour(10)}}}, CompleteTo: hour(20)}
 	all := ranges(points, state)
 	want := []Range{{hour(3), hour(8)}, {hour(12), hour(20)}}
@@ -102,7 +102,7 @@ func TestRestoreComparesLogWithState(t *testing.T) {
 
 func TestLostStateClaimsNoEarlierRange(t *testing.T) {
 	hour := func(h int) time.Time { return time.Now().Truncate(time.Hour).Add(time.Duration(h) * time.Hour) }
-	points := []recovery.Point{{End: hour(-3)}, {End: hour(-9)}}
+	points := []backup.Point{{End: hour(-3)}, {End: hour(-9)}}
 	s := State{Started: hour(-5)}
 	s.finishBase(points[1].End)
 	s.Started, s.CompleteTo = hour(2), hour(3)
@@ -121,7 +121,7 @@ func TestLostStateClaimsNoEarlierRange(t *testing.T) {
 // TestInexactLogIsNeverClaimed has a base backup that runs while the log becomes exact again.
 func TestInexactLogIsNeverClaimed(t *testing.T) {
 	hour := func(h int) time.Time { return time.Now().Truncate(time.Hour).Add(time.Duration(h) * time.Hour) }
-	points := []recovery.Point{{Time: hour(-3), End: hour(-2)}, {Time: hour(-6), End: hour(-4)}, {Time: hour(-10), End: hour(-9)}}
+	points := []backup.Point{{Time: hour(-3), End: hour(-2)}, {Time: hour(-6), End: hour(-4)}, {Time: hour(-10), End: hour(-9)}}
 	s := State{CompleteTo: hour(-8), Started: hour(-6), LogState: LogState{Base: hour(-9)}}
 	for _, reason := range []string{"MIXED", "", "MIXED"} {
 		s.setInexact(reason, hour(-7))

@@ -8,9 +8,9 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -194,7 +194,7 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 		}
 	}
 	if key := base.Key.Fingerprint(); key != j.fittingKey { // with another key, all pieces would seem damaged
-		if err := recovery.CheckKey(ctx, base); err != nil {
+		if err := backup.CheckKey(ctx, base); err != nil {
 			return err
 		}
 		j.fittingKey = key

@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
@@ -61,7 +61,7 @@ func (d Dataset) InspectDestination(path string) Destination {
 		t.Server = new(dblog.Inspect(db.Engine, path))
 		t.Foreign = err == nil && os.Geteuid() != 0 && int(t.User) != os.Geteuid()
 	}
-	if key, err := recovery.ReadKey(d.Points.KeyFile); err != nil {
+	if key, err := backup.ReadKey(d.Points.KeyFile); err != nil {
 		t.KeyError = err.Error()
 	} else {
 		t.Key = key.Fingerprint()

@@ -5,5 +5,5 @@
 // waits for them.
 //
 // Objects, recovery points, machines and databases differ in their method: see method.go. A run of objects is a pass of
-// package objects, and package recovery writes a recovery point.
+// package objects, and package backup writes a recovery point.
 package replication

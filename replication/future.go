@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/store"
 )
 

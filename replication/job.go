@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -28,7 +28,7 @@ type job struct {
 	target  Location // its store has the lease
 	log     *slog.Logger
 	limiter *transfer.Limiter
-	clock   recovery.Clock
+	clock   backup.Clock
 	meter   store.Meter
 	held    *holds   // nil if it does not run on this node
 	surveys *surveys // nil if it does not run on this node

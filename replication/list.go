@@ -7,20 +7,20 @@ import (
 	"path"
 	"strings"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 )
 
 // List passes the entries that a request would restore to found. It needs no destination. A depth above 0 limits the levels
 // of folders below the prefix. Objects have only a path, a size and a time.
-func (d Dataset) List(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error {
+func (d Dataset) List(ctx context.Context, r RestoreRequest, depth int, found func(backup.Entry)) error {
 	return d.explain(ctx, r.From, d.method().list(ctx, r, depth, found))
 }
 
-func (databaseMethod) list(context.Context, RestoreRequest, int, func(recovery.Entry)) error {
+func (databaseMethod) list(context.Context, RestoreRequest, int, func(backup.Entry)) error {
 	return ErrNoObjects
 }
 
-func (m pointMethod) list(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error {
+func (m pointMethod) list(ctx context.Context, r RestoreRequest, depth int, found func(backup.Entry)) error {
 	stored, err := m.open(ctx, r.From, r.SkipDamaged)
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (m pointMethod) relative(name string) string {
 	return path.Clean("/" + name)[1:]
 }
 
-func (m objectMethod) list(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error {
+func (m objectMethod) list(ctx context.Context, r RestoreRequest, depth int, found func(backup.Entry)) error {
 	if !r.At.IsZero() {
 		return ErrNoPoints
 	}
@@ -59,10 +59,10 @@ func (m objectMethod) list(ctx context.Context, r RestoreRequest, depth int, fou
 		}
 		empty = false
 		if folder := folderAt(o.Key, r.Prefix, depth); folder == "" {
-			found(recovery.Entry{Path: o.Key, Size: o.Size, Modified: o.Modified})
+			found(backup.Entry{Path: o.Key, Size: o.Size, Modified: o.Modified})
 		} else if !folders[folder] {
 			folders[folder] = true
-			found(recovery.Entry{Path: folder, Mode: fs.ModeDir})
+			found(backup.Entry{Path: folder, Mode: fs.ModeDir})
 		}
 	}
 	return rejectIf(empty, fmt.Errorf("%w in %s%s", ErrEmptyCopy, copied, r.Prefix))

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -39,7 +39,7 @@ func (m pointMethod) needs(key string) bool {
 		return m.traits().hasLog && dblog.IsPiece(piece)
 	}
 	name, is := strings.CutPrefix(key, m.folder)
-	return is && recovery.IsObject(name)
+	return is && backup.IsObject(name)
 }
 
 // keepLocks extends the locks whenever that is due, until ctx ends. It does not depend on runs, which may be paused or fail.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -29,14 +29,14 @@ type MachineState struct {
 	// Gone is the time since which no hypervisor has the machine; zero if one has it.
 	Gone time.Time `json:"gone,omitzero"`
 	// Consistency is that of the latest recovery point.
-	Consistency recovery.Consistency `json:"consistency,omitempty"`
+	Consistency backup.Consistency `json:"consistency,omitempty"`
 	// Missed is the size of the changes that the last full run found outside of the bitmaps, and MissedAt its time.
 	Missed   int64     `json:"missed_bytes,omitempty"`
 	MissedAt time.Time `json:"missed_at,omitzero"`
 }
 
 // CrashConsistent reports whether the file systems in the latest recovery point were neither frozen nor unmounted.
-func (s MachineState) CrashConsistent() bool { return s.Consistency == recovery.CrashConsistent }
+func (s MachineState) CrashConsistent() bool { return s.Consistency == backup.CrashConsistent }
 
 // ScratchFolder returns the machine.Source.Folder of this node.
 func (c Config) ScratchFolder() string { return filepath.Join(c.Folder, "scratch") }
@@ -106,14 +106,14 @@ func (j *job) awaits(what string) {
 }
 
 // backup makes a recovery point of the machine, between the commands for snapshots.
-func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.Point, err error) {
+func (m machineMethod) backup(ctx context.Context, r *pointRun) (point backup.Point, err error) {
 	points, err := r.points.Points(ctx)
 	if err = cmp.Or(err, r.awaitNewSecond(ctx)); err != nil {
 		return point, err
 	}
-	var latest recovery.Point
+	var latest backup.Point
 	var base machine.Base
-	if i := recovery.Latest(points); i >= 0 && points[i].Machine != nil {
+	if i := backup.Latest(points); i >= 0 && points[i].Machine != nil {
 		latest = points[i]
 		base = machine.Base{Checkpoint: latest.Machine.Checkpoint, Images: latest.Machine.Images}
 		r.noteMachine(latest) // the node may have been killed just after it was stored
@@ -121,7 +121,7 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
 		err := m.source(r.job).Read(ctx, base, func(ctx context.Context, s *machine.Snapshot) (err error) {
 			r.job.awaits("")
-			from := recovery.MachineSource(describeSnapshot(s, latest))
+			from := backup.MachineSource(describeSnapshot(s, latest))
 			now, _ := r.points.Options().Clock.Now()
 			from.Time = now.Add(-time.Since(s.Time))
 			from.Finish = func(ctx context.Context) error {
@@ -142,8 +142,8 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point recovery.
 
 // noteMachine puts the latest recovery point into the state. The difference that a full run has found stays until a later
 // one has compared the disks, and found none.
-func (r *pointRun) noteMachine(p recovery.Point) {
-	compared := slices.ContainsFunc(p.Machine.Disks, func(d recovery.DiskNote) bool { return d.Reason == recovery.FullRun })
+func (r *pointRun) noteMachine(p backup.Point) {
+	compared := slices.ContainsFunc(p.Machine.Disks, func(d backup.DiskNote) bool { return d.Reason == backup.FullRun })
 	r.job.report(func(s *State) {
 		s.Machine.Consistency = p.Machine.Consistency
 		if missed := p.Machine.Missed(); missed > 0 {
@@ -154,21 +154,21 @@ func (r *pointRun) noteMachine(p recovery.Point) {
 	})
 }
 
-func describeSnapshot(s *machine.Snapshot, base recovery.Point) recovery.Machine {
-	state := recovery.MachineState{
-		Checkpoint: s.Base.Checkpoint, Images: s.Base.Images, Consistency: recovery.ShutOff,
-		Frozen: s.Freeze.Took, Cause: recovery.Reason(s.Freeze.Cause), AgentError: s.Freeze.Error,
+func describeSnapshot(s *machine.Snapshot, base backup.Point) backup.Machine {
+	state := backup.MachineState{
+		Checkpoint: s.Base.Checkpoint, Images: s.Base.Images, Consistency: backup.ShutOff,
+		Frozen: s.Freeze.Took, Cause: backup.Reason(s.Freeze.Cause), AgentError: s.Freeze.Error,
 	}
 	if state.Cause != "" {
-		state.Consistency = recovery.CrashConsistent
+		state.Consistency = backup.CrashConsistent
 	} else if state.Frozen > 0 {
-		state.Consistency = recovery.Frozen
+		state.Consistency = backup.Frozen
 	}
-	m := recovery.Machine{Definition: s.Definition, Variables: s.Variables, Base: base, State: state}
+	m := backup.Machine{Definition: s.Definition, Variables: s.Variables, Base: base, State: state}
 	for _, d := range s.Disks {
-		disk := recovery.Disk{Name: d.Device, Reader: d.Client, Reason: recovery.Reason(d.Reason)}
+		disk := backup.Disk{Name: d.Device, Reader: d.Client, Reason: backup.Reason(d.Reason)}
 		if base.Machine == nil {
-			disk.Reason = recovery.NewDisk
+			disk.Reason = backup.NewDisk
 		} else if d.Reason == "" {
 			disk.Changed = d.Dirty
 		}

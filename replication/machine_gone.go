@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/objects"
 )
 
@@ -61,5 +61,5 @@ func (m goneMachine) discard(ctx context.Context, r *pointRun) error {
 		}
 	}
 	r.job.log.Warn("discarded all recovery points of a machine that is gone")
-	return recovery.DropCache(recovery.Options{Folder: m.cacheFolder(r.job)})
+	return backup.DropCache(backup.Options{Folder: m.cacheFolder(r.job)})
 }

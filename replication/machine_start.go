@@ -11,12 +11,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/machine/nbd"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -35,7 +35,7 @@ func (d Dataset) OpenChoice(ctx context.Context, c Choice) (*machine.Stored, err
 	s := &machine.Stored{
 		Definition: string(m.Definition), Variables: m.Variables, Disks: map[string]nbd.Export{},
 		Holes:   func(disk string) [][2]int64 { return m.Disks[disk].Holes() },
-		Damaged: func(err error) bool { return errors.Is(err, recovery.ErrDamaged) },
+		Damaged: func(err error) bool { return errors.Is(err, backup.ErrDamaged) },
 		Close:   func() { m.Close(); stored.Close() },
 	}
 	for name, disk := range m.Disks {
@@ -99,7 +99,7 @@ func (c Config) Clone(ctx context.Context, d Dataset, name string, at time.Time,
 }
 
 // canRead reports whether a range of a disk is intact, as far as that disk has it.
-func (s storedPoints) canRead(ctx context.Context, p recovery.Point, disk string, offset, length int64) bool {
+func (s storedPoints) canRead(ctx context.Context, p backup.Point, disk string, offset, length int64) bool {
 	m, err := s.OpenMachine(ctx, p)
 	if err != nil {
 		return false

@@ -6,50 +6,50 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 )
 
-var reasonTexts = map[recovery.Reason]string{
-	recovery.Reason(machine.NoAgent):       "no guest agent",
-	recovery.Reason(machine.AgentSilent):   "the guest agent did not answer",
-	recovery.Reason(machine.AgentRefused):  "the guest agent froze no file system",
-	recovery.Reason(machine.ThawedEarly):   "the freeze may have ended too early",
-	recovery.Reason(machine.NotRunning):    "the machine was paused or saved",
-	recovery.Reason(machine.PoweredOff):    "the machine had crashed or was powered off",
-	recovery.Reason(machine.NoBitmaps):     "the image can't keep a bitmap",
-	recovery.Reason(machine.BitmapMissing): "no bitmap, as after a crash or with a replaced image",
-	recovery.Reason(machine.BitmapBroken):  "the bitmap was broken, as after a crash",
-	recovery.Reason(machine.OtherImage):    "another image",
-	recovery.NewDisk:                       "first backup",
-	recovery.Shrunk:                        "it has shrunk",
-	recovery.BaseDamaged:                   "the recovery point before was damaged",
-	recovery.FullRun:                       "full run",
+var reasonTexts = map[backup.Reason]string{
+	backup.Reason(machine.NoAgent):       "no guest agent",
+	backup.Reason(machine.AgentSilent):   "the guest agent did not answer",
+	backup.Reason(machine.AgentRefused):  "the guest agent froze no file system",
+	backup.Reason(machine.ThawedEarly):   "the freeze may have ended too early",
+	backup.Reason(machine.NotRunning):    "the machine was paused or saved",
+	backup.Reason(machine.PoweredOff):    "the machine had crashed or was powered off",
+	backup.Reason(machine.NoBitmaps):     "the image can't keep a bitmap",
+	backup.Reason(machine.BitmapMissing): "no bitmap, as after a crash or with a replaced image",
+	backup.Reason(machine.BitmapBroken):  "the bitmap was broken, as after a crash",
+	backup.Reason(machine.OtherImage):    "another image",
+	backup.NewDisk:                       "first backup",
+	backup.Shrunk:                        "it has shrunk",
+	backup.BaseDamaged:                   "the recovery point before was damaged",
+	backup.FullRun:                       "full run",
 }
 
 // reasonText also has a text for the reasons of later releases.
-func reasonText(r recovery.Reason) string { return cmp.Or(reasonTexts[r], string(r)) }
+func reasonText(r backup.Reason) string { return cmp.Or(reasonTexts[r], string(r)) }
 
 // ConsistencyText describes the state of the file systems in a recovery point.
-func ConsistencyText(s recovery.MachineState) string {
+func ConsistencyText(s backup.MachineState) string {
 	switch s.Consistency {
-	case recovery.Frozen:
+	case backup.Frozen:
 		return fmt.Sprintf("file systems frozen for %.1f s", max(s.Frozen.Seconds(), 0.1))
-	case recovery.ShutOff:
+	case backup.ShutOff:
 		return "shut off"
 	}
 	return "crash-consistent: " + reasonText(s.Cause)
 }
 
 // ReadTexts returns the reasons why disks were read in full. It names the disks unless all have the same reason.
-func ReadTexts(n recovery.MachineNote) (texts []string) {
-	disks := map[recovery.Reason][]string{}
+func ReadTexts(n backup.MachineNote) (texts []string) {
+	disks := map[backup.Reason][]string{}
 	for _, d := range n.Disks {
 		disks[d.Reason] = append(disks[d.Reason], d.Name)
 	}
-	for _, reason := range words.Unique(words.Each(n.Disks, func(d recovery.DiskNote) recovery.Reason { return d.Reason })) {
+	for _, reason := range words.Unique(words.Each(n.Disks, func(d backup.DiskNote) backup.Reason { return d.Reason })) {
 		if reason == "" {
 			continue
 		}
@@ -66,8 +66,8 @@ func ReadTexts(n recovery.MachineNote) (texts []string) {
 }
 
 // machineWarning returns the reason why the recovery point of a machine is only crash-consistent, or "".
-func machineWarning(n *recovery.MachineNote) string {
-	if n == nil || n.Consistency != recovery.CrashConsistent {
+func machineWarning(n *backup.MachineNote) string {
+	if n == nil || n.Consistency != backup.CrashConsistent {
 		return ""
 	}
 	return ConsistencyText(n.MachineState) + words.Prefix(": ", policy.Printable(n.AgentError))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
@@ -25,7 +25,7 @@ type method interface {
 	points() (pointMethod, error)
 	// restorable, list and restore implement the exported methods of Dataset.
 	restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error)
-	list(ctx context.Context, r RestoreRequest, depth int, found func(recovery.Entry)) error
+	list(ctx context.Context, r RestoreRequest, depth int, found func(backup.Entry)) error
 	restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error)
 }
 

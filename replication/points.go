@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -25,8 +25,8 @@ type Points struct {
 	Database  *Database // the source, or nil
 	Machine   *Machine  // the source, or nil
 	Pre, Post []string  // programs that make and remove a snapshot, or nil
-	Retention recovery.Retention
-	KeyFile   string         // see recovery.ReadKey
+	Retention backup.Retention
+	KeyFile   string         // see backup.ReadKey
 	Places    []RestorePlace // at most one for each site
 	// Copy is the dataset whose folders are the places; nil if they are in no store. It follows a service, so a restore
 	// goes to its source, and does not move the source of the recovery points.
@@ -75,22 +75,22 @@ type pointRun struct {
 	request
 	job      *job
 	progress *transfer.Progress
-	points   *recovery.Repository // nil until it is open
-	oldest   time.Time            // the start of the oldest base backup of a database, after expire
-	damaged  bool                 // its verification has found damage that no operator has accepted
+	points   *backup.Repository // nil until it is open
+	oldest   time.Time          // the start of the oldest base backup of a database, after expire
+	damaged  bool               // its verification has found damage that no operator has accepted
 	// missesObjects reports that the listings of the retention lack a recovery point or a piece of the log.
 	missesObjects bool
 }
 
 // pointSource is the part of a pointRun that differs between paths, machines and databases.
 type pointSource interface {
-	backup(context.Context, *pointRun) (recovery.Point, error)
+	backup(context.Context, *pointRun) (backup.Point, error)
 	expire(context.Context, *pointRun) error // deletes the data that the retention does not keep
 }
 
 // makePoint stores a recovery point and deletes the expired recovery points.
 func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSource) result {
-	var point recovery.Point
+	var point backup.Point
 	if s := r.job.status(); r.accept && s.Damage.open() {
 		r.job.report(func(s *State) { s.Damage = s.Damage.accepted() }) // not the damage that this run finds
 		// The operator may only have been told about the target, and not about the source.
@@ -109,7 +109,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	}
 	warning := pointWarning(point, "warning: ")
 	if err == nil {
-		if err = m.expireListed(ctx, r, source); errors.Is(err, recovery.ErrNotFreed) { // another backup would not help
+		if err = m.expireListed(ctx, r, source); errors.Is(err, backup.ErrNotFreed) { // another backup would not help
 			r.job.log.Warn("can't free space at the target", "error", err)
 			warning, err = joinReasons(warning, "warning: "+err.Error()), nil
 		}
@@ -119,7 +119,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	if r.missesObjects && !verifies && err == nil { // only a verification names the states that are lost
 		point, err = m.verify(ctx, r, source, point, nil)
 	}
-	if errors.Is(err, recovery.ErrDamaged) {
+	if errors.Is(err, backup.ErrDamaged) {
 		err = r.job.causeOf(ctx, err)
 	}
 	return result{
@@ -131,7 +131,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 
 // pointWarning returns the reasons why the files of a recovery point may not work, or "". label
 // precedes each reason that does not name its kind.
-func pointWarning(p recovery.Point, label string) string {
+func pointWarning(p backup.Point, label string) string {
 	var all []string
 	if p.Overlap != "" {
 		all = append(all, "inconsistent: "+p.Overlap)
@@ -163,7 +163,7 @@ func (m pointMethod) create(ctx context.Context, r *pointRun) error {
 	}
 	o.Folder = m.cacheFolder(r.job)
 	o.Clock, o.Held, o.Restores = r.job.clock, r.job.isHeld, r.job.status().recentBranches()
-	o.Damaged = func(p recovery.Point) bool { return r.job.status().Damage.of(m.timeOf(p)) != "" }
+	o.Damaged = func(p backup.Point) bool { return r.job.status().Damage.of(m.timeOf(p)) != "" }
 	return r.openRepository(ctx, o)
 }
 
@@ -172,7 +172,7 @@ func (m pointMethod) cacheFolder(j *job) string {
 }
 
 // store makes a recovery point and notes it in the state, also if a later step of the run fails.
-func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Point, error) {
+func (r *pointRun) store(ctx context.Context, from backup.Source) (backup.Point, error) {
 	if !r.accept && !isRecent(r.restored) {
 		from.MaxChange = &r.job.dataset.MaxChange
 	}
@@ -187,9 +187,9 @@ func (r *pointRun) store(ctx context.Context, from recovery.Source) (recovery.Po
 	return point, err
 }
 
-func (m pointMethod) options(target objects.Place) (recovery.Options, error) {
-	key, err := recovery.ReadKey(m.Points.KeyFile)
-	return recovery.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
+func (m pointMethod) options(target objects.Place) (backup.Options, error) {
+	key, err := backup.ReadKey(m.Points.KeyFile)
+	return backup.Options{Store: key.Signing(store.WithRetries(target.Store), nil), Prefix: target.Prefix + m.folder, Key: key, Dataset: m.Name}, err
 }
 
 // longestVerifyRetry is the longest pause between attempts to verify recovery points.
@@ -209,7 +209,7 @@ func (r *pointRun) finishFull(s *State, err error) {
 }
 
 // backup makes a recovery point of the path, or of a snapshot if there are commands for snapshots.
-func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Point, err error) {
+func (m pointMethod) backup(ctx context.Context, r *pointRun) (point backup.Point, err error) {
 	if err := r.awaitNewSecond(ctx); err != nil {
 		return point, err
 	}
@@ -220,19 +220,19 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point recovery.Po
 		if err != nil {
 			return err
 		}
-		from, err := recovery.OpenSource(m.Source.Dir)
+		from, err := backup.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
 		from.Exclude = m.Exclude
 		from.Overlap = held.inconsistency
 		from.Finish = func(ctx context.Context) error { return r.job.confirmDirection(ctx, r.direction, r.home) }
-		if err == nil || r.accept && errors.Is(err, recovery.ErrEmpty) {
+		if err == nil || r.accept && errors.Is(err, backup.ErrEmpty) {
 			point, err = r.store(ctx, from)
-			if !errors.Is(err, recovery.ErrEmpty) {
+			if !errors.Is(err, backup.ErrEmpty) {
 				return err
 			}
 		}
 		reason := err.Error()
-		if errors.Is(err, recovery.ErrEmpty) {
+		if errors.Is(err, backup.ErrEmpty) {
 			reason += ": mount it, or accept that with 'pharos replication run " + m.Name + " --accept'"
 		}
 		return &objects.BlockedError{Reason: reason}
@@ -255,9 +255,9 @@ func (m pointMethod) expire(ctx context.Context, r *pointRun) error {
 
 // storedPoints are the recovery points at a target, opened for reading.
 type storedPoints struct {
-	*recovery.Repository
+	*backup.Repository
 	target Location
-	list   []recovery.Point // the latest first
+	list   []backup.Point // the latest first
 }
 
 // open opens the recovery points for reading. The caller must close them. See Dataset.Restorable for the arguments.
@@ -271,7 +271,7 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	}
 	o, err := m.options(at)
 	if err == nil {
-		s.Repository, err = recovery.Open(ctx, o)
+		s.Repository, err = backup.Open(ctx, o)
 	}
 	if err != nil {
 		return s, err
@@ -284,14 +284,14 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 }
 
 // date gives base backups the times by which operators choose them.
-func (m pointMethod) date(points []recovery.Point) {
+func (m pointMethod) date(points []backup.Point) {
 	if m.traits().hasLog {
-		recovery.DateByEnd(points)
+		backup.DateByEnd(points)
 	}
 }
 
 // timeOf returns the time of a recovery point after date.
-func (m pointMethod) timeOf(p recovery.Point) time.Time {
+func (m pointMethod) timeOf(p backup.Point) time.Time {
 	if m.traits().hasLog {
 		return p.End
 	}
@@ -314,12 +314,12 @@ func (m pointMethod) restorable(ctx context.Context, from string, skipDamaged fu
 
 // RestoredFiles is the result of a restore of a recovery point.
 type RestoredFiles struct {
-	recovery.Restored
+	backup.Restored
 	Point   time.Time `json:"point"`
 	Changed []string  `json:"changed,omitempty"` // some of the files that make the recovery point inconsistent
 	Overlap string    `json:"overlap,omitempty"` // the run of a copy that makes it inconsistent
 	// Machine is nil unless the files are those of a machine.
-	Machine *recovery.MachineNote `json:"machine,omitempty"`
+	Machine *backup.MachineNote `json:"machine,omitempty"`
 }
 
 func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
@@ -339,8 +339,8 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.
 	if lost := state.lostAfter(stored.list, point, r.At); lost != "" {
 		return Restored{}, lostError(lost, point)
 	}
-	files, err := stored.Restore(ctx, point, recovery.RestoreOptions{To: r.To, Prefix: m.relative(r.Prefix), Overwrite: r.Overwrite}, p)
-	if errors.Is(err, recovery.ErrDevice) || errors.Is(err, recovery.ErrNoEntry) || errors.Is(err, recovery.ErrUnfit) {
+	files, err := stored.Restore(ctx, point, backup.RestoreOptions{To: r.To, Prefix: m.relative(r.Prefix), Overwrite: r.Overwrite}, p)
+	if errors.Is(err, backup.ErrDevice) || errors.Is(err, backup.ErrNoEntry) || errors.Is(err, backup.ErrUnfit) {
 		return Restored{}, err
 	}
 	if err != nil {
@@ -350,19 +350,19 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.
 }
 
 // choose returns the recovery point for a request, and passes it to r.Selected.
-func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Point, error) {
+func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (backup.Point, error) {
 	if len(stored.list) == 0 {
-		return recovery.Point{}, fmt.Errorf("%w: see 'pharos replication status %s'", recovery.ErrNone, m.Name)
+		return backup.Point{}, fmt.Errorf("%w: see 'pharos replication status %s'", backup.ErrNone, m.Name)
 	}
 	if err := checkPast(r.At, stored.list); err != nil {
-		return recovery.Point{}, err
+		return backup.Point{}, err
 	}
-	i := recovery.Latest(stored.list)
+	i := backup.Latest(stored.list)
 	if !r.At.IsZero() {
-		i = recovery.Select(stored.list, r.At)
+		i = backup.Select(stored.list, r.At)
 	}
 	if i < 0 {
-		return recovery.Point{}, m.noPointBefore(r.At)
+		return backup.Point{}, m.noPointBefore(r.At)
 	}
 	if r.Selected != nil {
 		r.Selected(stored.list[i], stored.list[i+1:])
@@ -372,9 +372,9 @@ func (m pointMethod) choose(stored storedPoints, r RestoreRequest) (recovery.Poi
 
 // checkPast returns an error for a time in the future, which is mostly one of another zone. It would select the latest
 // state. A wrong clock may have dated a recovery point there.
-func checkPast(at time.Time, points []recovery.Point) error {
+func checkPast(at time.Time, points []backup.Point) error {
 	const clocksDiffer = 5 * time.Second
-	dated := func(p recovery.Point) bool { return !p.Time.Before(at.Add(-time.Second)) }
+	dated := func(p backup.Point) bool { return !p.Time.Before(at.Add(-time.Second)) }
 	if time.Until(at) < clocksDiffer || slices.ContainsFunc(points, dated) {
 		return nil
 	}
@@ -428,7 +428,7 @@ func (c Config) withPoints() []Dataset {
 func (r *Replicator) OwnKey() *KeyHolder {
 	cfg := r.config()
 	if datasets := cfg.withPoints(); cfg.Active && len(datasets) > 0 {
-		if key, err := recovery.ReadKey(datasets[0].Points.KeyFile); err == nil { // all datasets have the same key
+		if key, err := backup.ReadKey(datasets[0].Points.KeyFile); err == nil { // all datasets have the same key
 			return &KeyHolder{cfg.Node, cfg.Site, key.Fingerprint()}
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -120,7 +120,7 @@ func (r *Replicator) storeHolds(ctx context.Context) {
 }
 
 // isHeld reports whether a restore needs a recovery point of the job.
-func (j *job) isHeld(p recovery.Point) bool {
+func (j *job) isHeld(p backup.Point) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.orders.Held == p.Serial && time.Now().Before(j.orders.HeldUntil) || slices.ContainsFunc(j.held.all(), func(c Choice) bool {

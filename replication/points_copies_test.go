@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/testkit"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
@@ -101,11 +101,11 @@ func TestBackupWaitsForACopy(t *testing.T) {
 }
 
 // backUp makes a recovery point, and returns it with the names of its entries.
-func (r *pointRig) backUp(t *testing.T) (p recovery.Point, names []string) {
+func (r *pointRig) backUp(t *testing.T) (p backup.Point, names []string) {
 	t.Helper()
 	err := r.do(t.Context())
 	found, listErr := r.dataset.Restorable(t.Context(), "", nil)
-	err = errors.Join(err, listErr, r.dataset.List(t.Context(), RestoreRequest{}, 0, func(e recovery.Entry) { names = append(names, e.Path) }))
+	err = errors.Join(err, listErr, r.dataset.List(t.Context(), RestoreRequest{}, 0, func(e backup.Entry) { names = append(names, e.Path) }))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 )
 
 // Damage is the result of a verification that has found damage at a target. It is a part of the state, because a damaged
@@ -31,7 +31,7 @@ type Damage struct {
 	Accepted bool `json:"accepted,omitempty"`
 }
 
-// DamagedPoint is a recovery point with its recovery.Point.Damage.
+// DamagedPoint is a recovery point with its backup.Point.Damage.
 type DamagedPoint struct {
 	Time  time.Time `json:"time"`
 	Shown time.Time `json:"shown"`
@@ -89,7 +89,7 @@ func (d *Damage) of(at time.Time) string {
 }
 
 // mark sets the Damage of recovery points. One that was lost and is listed again has returned.
-func (d *Damage) mark(points []recovery.Point) {
+func (d *Damage) mark(points []backup.Point) {
 	for i, p := range points {
 		if cause := d.of(p.Time); cause != "" && cause != lostCause {
 			points[i].Damage, points[i].Verified = cause, false
@@ -98,14 +98,14 @@ func (d *Damage) mark(points []recovery.Point) {
 }
 
 // lostPoints returns the shown times of the lost recovery points that are not among points.
-func (s PointState) lostPoints(points []recovery.Point) (times []time.Time) {
+func (s PointState) lostPoints(points []backup.Point) (times []time.Time) {
 	listed := func(t time.Time) bool {
-		return slices.ContainsFunc(points, func(p recovery.Point) bool { return p.Time.Equal(t) })
+		return slices.ContainsFunc(points, func(p backup.Point) bool { return p.Time.Equal(t) })
 	}
 	// While the latest point is lost, runs are blocked before they verify or expire any. So only the catalog names the losses.
 	for _, t := range s.Catalog {
 		if s.Lost && !listed(t) && s.Damage.of(t) != lostCause {
-			times = append(times, recovery.Point{Time: t}.ShownTime())
+			times = append(times, backup.Point{Time: t}.ShownTime())
 		}
 	}
 	for _, p := range cmp.Or(s.Damage, &Damage{}).Points {
@@ -118,10 +118,10 @@ func (s PointState) lostPoints(points []recovery.Point) (times []time.Time) {
 
 // lostAfter names a lost recovery point that a time would have selected instead of a listed one; "" if there is none.
 // The zero time selects the latest.
-func (s PointState) lostAfter(points []recovery.Point, selected recovery.Point, at time.Time) string {
+func (s PointState) lostAfter(points []backup.Point, selected backup.Point, at time.Time) string {
 	for _, lost := range s.lostPoints(points) {
 		if lost.After(selected.ShownTime()) && (at.IsZero() || !lost.After(at)) {
-			return "the recovery point " + recovery.FormatTime(lost) + " is lost"
+			return "the recovery point " + backup.FormatTime(lost) + " is lost"
 		}
 	}
 	// Stored alone proves nothing: a backup may have ended after the listing.
@@ -132,8 +132,8 @@ func (s PointState) lostAfter(points []recovery.Point, selected recovery.Point, 
 }
 
 // lostError offers the selected recovery point in place of a result of lostAfter.
-func lostError(lost string, selected recovery.Point) error {
-	return fmt.Errorf("%s: restore to %s", lost, recovery.FormatTime(selected.ShownTime()))
+func lostError(lost string, selected backup.Point) error {
+	return fmt.Errorf("%s: restore to %s", lost, backup.FormatTime(selected.ShownTime()))
 }
 
 func (d *Damage) gaps() []dblog.Mark {
@@ -151,8 +151,8 @@ func (d *Damage) covers(later Damage) bool {
 }
 
 // explains reports whether the damage has all damaged recovery points among some, and some gaps.
-func (d *Damage) explains(points []recovery.Point, gaps []dblog.Mark) bool {
-	newPoint := func(p recovery.Point) bool { return p.Damage != "" && d.of(p.Time) == "" }
+func (d *Damage) explains(points []backup.Point, gaps []dblog.Mark) bool {
+	newPoint := func(p backup.Point) bool { return p.Damage != "" && d.of(p.Time) == "" }
 	newGap := func(m dblog.Mark) bool {
 		within := func(g Gap) bool { return !m.Time.Before(g.Time) && (g.Until.IsZero() || m.Time.Before(g.Until)) }
 		return d == nil || !slices.ContainsFunc(d.Gaps, within)
@@ -182,7 +182,7 @@ func (d *Damage) String() string {
 func (d *Damage) Lines() []string {
 	lines := words.Each(d.Objects, func(key string) string { return "damaged or missing: " + key })
 	for _, p := range d.Points {
-		states := "recovery point " + recovery.FormatTime(p.Shown)
+		states := "recovery point " + backup.FormatTime(p.Shown)
 		if p.WithLog {
 			states += ", and the times until the next one"
 		}
@@ -227,40 +227,40 @@ func (s Status) damageAlarm() policy.AlarmStatus {
 
 // verify reads all recovery points back, repairs the new one, and notes the damage in the state. failure is the error of
 // the backup, which damage may have caused: the earlier recovery points are verified then too.
-func (m pointMethod) verify(ctx context.Context, r *pointRun, source pointSource, point recovery.Point, failure error) (recovery.Point, error) {
+func (m pointMethod) verify(ctx context.Context, r *pointRun, source pointSource, point backup.Point, failure error) (backup.Point, error) {
 	const mostRepairs = 3 // a lost list hides the damage below it, and a disk has two levels of lists
 	o, err := m.options(r.home.Place)
 	if err != nil || ctx.Err() != nil || r.job.status().Versions.Hidden != nil {
 		return point, cmp.Or(failure, err, ctx.Err())
 	}
-	verification, damage := recovery.NewVerification(o, r.progress), Damage{Found: time.Now().UTC()}
+	verification, damage := backup.NewVerification(o, r.progress), Damage{Found: time.Now().UTC()}
 	full := *r
 	full.full = true
 	for repairs := 0; ; repairs++ {
 		found, err := verification.Run(ctx)
-		if unreadable := errors.Is(err, recovery.ErrNone) || errors.Is(err, recovery.ErrDamaged); err != nil && !unreadable {
+		if unreadable := errors.Is(err, backup.ErrNone) || errors.Is(err, backup.ErrDamaged); err != nil && !unreadable {
 			return point, cmp.Or(failure, err)
 		}
 		damage.Objects = append(damage.Objects, found.Objects...)
 		if failure = cmp.Or(failure, err); failure == nil {
 			failure = r.points.Record(ctx, found)
 		}
-		i := slices.IndexFunc(found.Points, func(p recovery.Point) bool { return p.Time.Equal(point.Time) })
+		i := slices.IndexFunc(found.Points, func(p backup.Point) bool { return p.Time.Equal(point.Time) })
 		if failure == nil && i >= 0 && found.Points[i].Damage != "" {
 			if repairs < mostRepairs {
 				point, failure = source.backup(ctx, &full) // it stores the damaged blocks again
 				damage.Repaired = damage.Repaired || failure == nil
 				continue
 			}
-			failure = fmt.Errorf("%w: %s", recovery.ErrDamaged, found.Points[i].Damage)
+			failure = fmt.Errorf("%w: %s", backup.ErrDamaged, found.Points[i].Damage)
 		}
-		damage.Unusable = errors.Is(failure, recovery.ErrDamaged)
+		damage.Unusable = errors.Is(failure, backup.ErrDamaged)
 		return point, cmp.Or(failure, m.noteDamage(ctx, r, o, found.Points, damage))
 	}
 }
 
 // noteDamage completes the damage of a verification with the states that can't be restored, and puts it into the state.
-func (m pointMethod) noteDamage(ctx context.Context, r *pointRun, o recovery.Options, points []recovery.Point, damage Damage) error {
+func (m pointMethod) noteDamage(ctx context.Context, r *pointRun, o backup.Options, points []backup.Point, damage Damage) error {
 	m.date(points)
 	if db, is := m.Dataset.method().(databaseMethod); is && len(points) > 0 {
 		if err := db.verifyLog(ctx, r, logAt(o), points, &damage); err != nil {
@@ -292,7 +292,7 @@ func (m pointMethod) noteDamage(ctx context.Context, r *pointRun, o recovery.Opt
 }
 
 // verifyLog reads the log that the base backups need, and adds its damage. It sets the Damage of those that lack their own log.
-func (m databaseMethod) verifyLog(ctx context.Context, r *pointRun, log dblog.Log, points []recovery.Point, damage *Damage) error {
+func (m databaseMethod) verifyLog(ctx context.Context, r *pointRun, log dblog.Log, points []backup.Point, damage *Damage) error {
 	pieces, err := log.Verify(ctx, neededLog(points), func(bytes int64) { r.progress.Advance(int(bytes)) })
 	if err != nil {
 		return err
@@ -312,7 +312,7 @@ func (m databaseMethod) verifyLog(ctx context.Context, r *pointRun, log dblog.Lo
 }
 
 // withMissing returns dated recovery points together with those of the catalog that are lost.
-func (m pointMethod) withMissing(j *job, points []recovery.Point) []recovery.Point {
+func (m pointMethod) withMissing(j *job, points []backup.Point) []backup.Point {
 	j.mu.Lock()
 	catalog := j.state.Catalog
 	j.mu.Unlock()
@@ -322,7 +322,7 @@ func (m pointMethod) withMissing(j *job, points []recovery.Point) []recovery.Poi
 		p.Damage = lostCause
 		all = append(all, p)
 	}
-	slices.SortFunc(all, func(a, b recovery.Point) int { return b.Time.Compare(a.Time) })
+	slices.SortFunc(all, func(a, b backup.Point) int { return b.Time.Compare(a.Time) })
 	m.date(all)
 	return all
 }
@@ -334,14 +334,14 @@ func (m pointMethod) expireListed(ctx context.Context, r *pointRun, source point
 		return err
 	}
 	m.date(before)
-	lost := slices.DeleteFunc(m.withMissing(r.job, before), func(p recovery.Point) bool { return p.Damage == "" })
+	lost := slices.DeleteFunc(m.withMissing(r.job, before), func(p backup.Point) bool { return p.Damage == "" })
 	r.missesObjects = !r.job.status().Damage.explains(lost, nil)
 	expired := source.expire(ctx, r)
 	left, err := r.points.Points(ctx)
 	if m.date(left); err != nil || len(left) == 0 {
 		return cmp.Or(expired, err)
 	}
-	catalog := words.Each(append(left, lost...), func(p recovery.Point) time.Time { return p.Time.UTC() })
+	catalog := words.Each(append(left, lost...), func(p backup.Point) time.Time { return p.Time.UTC() })
 	slices.SortFunc(catalog, func(a, b time.Time) int { return b.Compare(a) })
 	r.job.report(func(s *State) {
 		s.Catalog, s.Damage = catalog[:min(len(catalog), longestCatalog)], s.Damage.within(catalog)

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
 
@@ -60,7 +60,7 @@ func TestDamagedPointIsNamedAndAvoided(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.removePacks()
-	if err := b.dataset.Try(t.Context(), first[0]); !errors.Is(err, recovery.ErrDamaged) {
+	if err := b.dataset.Try(t.Context(), first[0]); !errors.Is(err, backup.ErrDamaged) {
 		t.Errorf("found %v, expected that a trial misses the pack", err)
 	}
 	if err := os.WriteFile(filepath.Join(b.source, "image"), []byte("other"), 0o600); err != nil {

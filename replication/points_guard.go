@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -21,7 +21,7 @@ type PointState struct {
 	// Lost reports that the target no longer has that recovery point. None is made until an operator accepts that.
 	Lost bool `json:"points_lost,omitempty"`
 	// Suspect is the change of the latest recovery point if it exceeds max_change; else nil.
-	Suspect *recovery.Change `json:"suspect,omitempty"`
+	Suspect *backup.Change `json:"suspect,omitempty"`
 	// Catalog has the times of the recovery points that the target must have, so that lost ones can be named.
 	Catalog []time.Time `json:"catalog,omitempty"`
 	// Damage is the result of the last verification; nil if it has found none.
@@ -39,7 +39,7 @@ type PointState struct {
 const lostReason = "the recovery points have disappeared from the target"
 
 // ChangeText describes the change of a suspect recovery point.
-func ChangeText(c *recovery.Change) string {
+func ChangeText(c *backup.Change) string {
 	if c.Replaced {
 		return "it is of another server than the base backup of " + utcSecond(c.Good)
 	}
@@ -60,11 +60,11 @@ func (s Status) AcceptCommand() string {
 
 // openRepository opens the repository of a run. It creates one only if the dataset never had a recovery point at the target,
 // or if an operator accepts the loss.
-func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err error) {
+func (r *pointRun) openRepository(ctx context.Context, o backup.Options) (err error) {
 	if hidden := r.job.status().Versions.Hidden != nil; hidden || r.job.target.locked() {
 		// A run must not compact or free anything by an index that lacks parts.
 		if err = r.job.checkVersions(ctx, depth(r.full)); hidden || err != nil {
-			err = cmp.Or(err, recovery.DropCache(o)) // it may have replaced objects
+			err = cmp.Or(err, backup.DropCache(o)) // it may have replaced objects
 		}
 		if err != nil {
 			return err
@@ -89,25 +89,25 @@ func (r *pointRun) openRepository(ctx context.Context, o recovery.Options) (err 
 		r.job.report(func(s *State) { s.Lost = false })
 	}
 	if r.points == nil {
-		r.points, err = recovery.Create(ctx, o)
+		r.points, err = backup.Create(ctx, o)
 	}
 	return err
 }
 
 // openIfComplete opens the repository if it exists and has the recovery point with a serial number, or a later one. It
 // reports whether that recovery point is lost.
-func (r *pointRun) openIfComplete(ctx context.Context, o recovery.Options, serial uint64) (lost bool, err error) {
-	exists, err := recovery.Exists(ctx, o)
+func (r *pointRun) openIfComplete(ctx context.Context, o backup.Options, serial uint64) (lost bool, err error) {
+	exists, err := backup.Exists(ctx, o)
 	if err != nil {
 		return false, err
 	}
 	if exists {
-		points, err := recovery.Open(ctx, o)
+		points, err := backup.Open(ctx, o)
 		if err != nil {
 			return false, err
 		}
 		all, err := points.Points(ctx)
-		if err == nil && (serial == 0 || len(all) > 0 && all[recovery.Latest(all)].Serial >= serial) {
+		if err == nil && (serial == 0 || len(all) > 0 && all[backup.Latest(all)].Serial >= serial) {
 			r.points = points
 			return false, nil
 		}
@@ -115,7 +115,7 @@ func (r *pointRun) openIfComplete(ctx context.Context, o recovery.Options, seria
 			return false, err
 		}
 	}
-	return serial > 0, recovery.DropCache(o)
+	return serial > 0, backup.DropCache(o)
 }
 
 // repositoryInterval is the time between two tests whether a repository still exists.
@@ -129,7 +129,7 @@ func (m pointMethod) watchRepository(ctx context.Context, j *job, home objects.P
 		if before.Stored == 0 || before.Lost || before.Versions.Hidden != nil {
 			continue
 		}
-		if exists, err := recovery.Exists(ctx, recovery.Options{Store: home.Store, Prefix: home.Prefix + m.folder}); exists || err != nil {
+		if exists, err := backup.Exists(ctx, backup.Options{Store: home.Store, Prefix: home.Prefix + m.folder}); exists || err != nil {
 			continue // the lease reports a store that fails
 		}
 		if errors.As(j.checkVersions(ctx, everything), new(*objects.BlockedError)) {

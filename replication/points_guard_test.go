@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -120,7 +120,7 @@ func TestLostRepositoryWaitsForAccept(t *testing.T) {
 	}
 	b.owner, b.stop = b.node(t, "a")
 	b.run(false, Blocked, policy.AlarmPointsLost)
-	if _, err := b.dataset.Restorable(t.Context(), "", nil); !errors.Is(err, recovery.ErrNone) {
+	if _, err := b.dataset.Restorable(t.Context(), "", nil); !errors.Is(err, backup.ErrNone) {
 		t.Errorf("found %v, expected no new repository", err)
 	}
 	b.run(true, InSync, "")

@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
-	"github.com/scloudstack/pharos/recovery"
 )
 
 func TestSourceAtPlace(t *testing.T) {
@@ -44,7 +44,7 @@ func TestSourceMoves(t *testing.T) {
 	b, restored := newBench(t), t.TempDir()
 	d := &b.cfg.Datasets[0]
 	d.Source, d.Points = Location{Settings: Settings{Node: "a", Dir: source}}, rig.dataset.Points
-	d.Points.Places, d.Points.Retention = []RestorePlace{{Node: "b", Site: "remote", Path: restored}}, recovery.Retention{Last: 1}
+	d.Points.Places, d.Points.Retention = []RestorePlace{{Node: "b", Site: "remote", Path: restored}}, backup.Retention{Last: 1}
 	testkit.WriteFiles(t, restored, map[string]string{"empty": ""}) // suspect without Restored
 	await := func(r *Replicator, order uint64, err error) {
 		t.Helper()
@@ -142,7 +142,7 @@ func TestHoldReachesOwnerByStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var point recovery.Point
+		var point backup.Point
 		for point.Serial = 6; point.Serial <= 8; point.Serial++ {
 			if got := jobs[0].isHeld(point); got != (point.Serial == 7) {
 				t.Errorf("recovery point %d is held: %t", point.Serial, got)

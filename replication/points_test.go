@@ -16,9 +16,9 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
@@ -50,7 +50,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 	}
 	d := Dataset{
 		Name: "vms", Source: Location{Settings: Settings{Dir: source}},
-		Points: &Points{KeyFile: key, Retention: recovery.Retention{Daily: 1}},
+		Points: &Points{KeyFile: key, Retention: backup.Retention{Daily: 1}},
 	}
 	d.trust = Config{}.readOnly()
 	to := objects.Place{Store: storetest.OpenDir(t, t.TempDir()), Prefix: "vms/"}
@@ -218,8 +218,8 @@ func TestLeftSnapshot(t *testing.T) {
 
 // TestNoRecoveryPointYet expects no time in the error, because the operator has named none.
 func TestNoRecoveryPointYet(t *testing.T) {
-	if _, err := (pointMethod{}).choose(storedPoints{}, RestoreRequest{}); !errors.Is(err, recovery.ErrNone) {
-		t.Errorf("found %v, want %v", err, recovery.ErrNone)
+	if _, err := (pointMethod{}).choose(storedPoints{}, RestoreRequest{}); !errors.Is(err, backup.ErrNone) {
+		t.Errorf("found %v, want %v", err, backup.ErrNone)
 	}
 }
 
@@ -238,12 +238,12 @@ func TestFullTargetAppliesShorterRetention(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	r, source := newPointRig(t)
-	r.dataset.Points.Retention = recovery.Retention{Last: 2}
+	r.dataset.Points.Retention = backup.Retention{Last: 2}
 	if err := errors.Join(r.do(t.Context()), r.do(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	testkit.WriteFiles(t, source, map[string]string{"new": "data"})
-	r.home.Store, r.dataset.Points.Retention = fullStore{r.home.Store}, recovery.Retention{Last: 1}
+	r.home.Store, r.dataset.Points.Retention = fullStore{r.home.Store}, backup.Retention{Last: 1}
 	if err := r.do(t.Context()); !errors.Is(err, store.ErrFull) || r.points(t) != 1 {
 		t.Errorf("found %v and %d recovery points, expected a full store with one", err, r.points(t))
 	}

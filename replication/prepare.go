@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
@@ -56,7 +56,7 @@ func (d Dataset) openChosen(ctx context.Context, c Choice) (stored storedPoints,
 	if err != nil {
 		return stored, 0, err
 	}
-	if i = slices.IndexFunc(stored.list, func(p recovery.Point) bool { return p.Serial == c.Serial && p.Time.Equal(c.Point) }); i < 0 {
+	if i = slices.IndexFunc(stored.list, func(p backup.Point) bool { return p.Serial == c.Serial && p.Time.Equal(c.Point) }); i < 0 {
 		stored.Close()
 		err = fmt.Errorf("%s no longer has the recovery point of %s: see 'pharos backup list %s'", c.Store, utcSecond(c.Point), d.Name)
 	}
@@ -86,7 +86,7 @@ func IsTransient(err error) bool {
 }
 
 // IsDamage reports whether an error means that a store lacks data of a backup, or has altered it.
-func IsDamage(err error) bool { return errors.Is(err, recovery.ErrDamaged) }
+func IsDamage(err error) bool { return errors.Is(err, backup.ErrDamaged) }
 
 // RecordFolder is the name of the records and the trash in a place that is also a store.
 const RecordFolder = store.Folder
@@ -105,7 +105,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Pr
 	if db, is := d.method().(databaseMethod); is {
 		return db.fetch(ctx, stored, i, c, dir, p)
 	}
-	o := recovery.RestoreOptions{To: dir, Overwrite: true}
+	o := backup.RestoreOptions{To: dir, Overwrite: true}
 	if d.PlacesCopy() != nil { // a file that looks like a copy would be deleted again, because the other stores lack it
 		o.Without = store.CopyAttributes()
 	}
@@ -148,15 +148,15 @@ func (d Dataset) replacedBy(dir string) string {
 	return ""
 }
 
-func fetchFiles(ctx context.Context, stored storedPoints, point recovery.Point, o recovery.RestoreOptions, p *transfer.Progress) (Prepared, error) {
+func fetchFiles(ctx context.Context, stored storedPoints, point backup.Point, o backup.RestoreOptions, p *transfer.Progress) (Prepared, error) {
 	files, err := stored.Restore(ctx, point, o, p)
 	if err != nil {
 		return Prepared{}, err
 	}
-	failure := func(f recovery.Failure) string { return f.Path + " (" + f.Error + ")" }
+	failure := func(f backup.Failure) string { return f.Path + " (" + f.Error + ")" }
 	switch {
 	case len(files.Damaged) > 0:
-		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, recovery.ErrDamaged, words.Some(files.Damaged))
+		return Prepared{}, fmt.Errorf("the recovery point of %s in %s is %w: %s", utcSecond(point.Time), stored.target.Name, backup.ErrDamaged, words.Some(files.Damaged))
 	case len(files.Failed)+len(files.Conflicts) > 0:
 		return Prepared{}, fmt.Errorf("can't write to %s: %s", o.To, words.Some(append(words.Each(files.Failed, failure), files.Conflicts...)))
 	}

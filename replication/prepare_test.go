@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
 
@@ -50,7 +50,7 @@ func TestPrepareFiles(t *testing.T) {
 	for _, pack := range packs {
 		err = errors.Join(err, os.RemoveAll(pack))
 	}
-	if _, got := d.Prepare(t.Context(), c, dir, &transfer.Progress{}); err != nil || !errors.Is(got, recovery.ErrDamaged) {
+	if _, got := d.Prepare(t.Context(), c, dir, &transfer.Progress{}); err != nil || !errors.Is(got, backup.ErrDamaged) {
 		t.Errorf("without %d packs (%v): found %v, expected damage", len(packs), err, got)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -42,11 +42,11 @@ func (d Dataset) Repair(ctx context.Context, from string, asOf time.Time, p *tra
 	if err != nil {
 		return result, err
 	}
-	if all := slices.Concat(index, data); slices.ContainsFunc(all, func(t recovery.Tampering) bool { return !t.First.After(asOf) }) {
+	if all := slices.Concat(index, data); slices.ContainsFunc(all, func(t backup.Tampering) bool { return !t.First.After(asOf) }) {
 		return result, i.describe(all)
 	}
 	// The index is last, because each run checks it.
-	for _, part := range [][]recovery.Tampering{data, index} {
+	for _, part := range [][]backup.Tampering{data, index} {
 		if err == nil {
 			err = i.undo(ctx, part, &result, p)
 		}
@@ -64,7 +64,7 @@ func (d Dataset) Repair(ctx context.Context, from string, asOf time.Time, p *tra
 }
 
 // undo makes the good versions current, and gives added objects a delete marker.
-func (i inspection) undo(ctx context.Context, all []recovery.Tampering, result *Repaired, p *transfer.Progress) error {
+func (i inspection) undo(ctx context.Context, all []backup.Tampering, result *Repaired, p *transfer.Progress) error {
 	const parallel = 16
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -22,7 +22,7 @@ import (
 // Replicator runs the jobs that this node can carry out.
 type Replicator struct {
 	// Clock dates the trash and the recovery points, and permits their expiry. It must not change once Run is called.
-	Clock recovery.Clock
+	Clock backup.Clock
 
 	log     *slog.Logger
 	trust   *trust

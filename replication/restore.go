@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
@@ -29,7 +29,7 @@ type RestoreRequest struct {
 	// SkipDamaged has the meaning that it has for Dataset.Restorable.
 	SkipDamaged func(error)
 	// Selected, unless it is nil, is called before a recovery point is restored or listed. earlier begins with the latest.
-	Selected func(p recovery.Point, earlier []recovery.Point)
+	Selected func(p backup.Point, earlier []backup.Point)
 }
 
 // Errors of requests that do not fit the kind of the dataset. Nothing was written.
@@ -76,12 +76,12 @@ func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *transfer.Prog
 
 // Restorable are the states to which a dataset can be restored.
 type Restorable struct {
-	Points []recovery.Point `json:"points"`           // the latest first
-	Ranges []Range          `json:"ranges,omitempty"` // of a database
+	Points []backup.Point `json:"points"`           // the latest first
+	Ranges []Range        `json:"ranges,omitempty"` // of a database
 	// Lost are the times of the recovery points that the last verification has missed.
 	Lost []time.Time `json:"lost,omitempty"`
 	// Changes has an element for each of Points, if they were asked for: see Dataset.Changes.
-	Changes []*recovery.Change `json:"changes,omitempty"`
+	Changes []*backup.Change `json:"changes,omitempty"`
 }
 
 // Restorable returns the recovery points in a store, by default in the first target. For objects it returns ErrNoPoints.
@@ -107,7 +107,7 @@ func (d Dataset) Restorable(ctx context.Context, from string, skipDamaged func(e
 }
 
 // Changes returns the change of each recovery point of Restorable since the one before, and nil for the earliest.
-func (d Dataset) Changes(ctx context.Context, from string, points []recovery.Point) ([]*recovery.Change, error) {
+func (d Dataset) Changes(ctx context.Context, from string, points []backup.Point) ([]*backup.Change, error) {
 	m, err := d.method().points()
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/safepath"
@@ -76,7 +76,7 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (objects
 		}
 		return d.Open(Location{Name: name, Settings: settings, Prefix: folder})
 	}
-	made, err := recovery.MakeDestination(to)
+	made, err := backup.MakeDestination(to)
 	if err != nil {
 		return objects.Place{}, err
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery/dblog"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"

@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 )
 
 // TestPrintedTimesOfDatabase has two base backups in one second, and a part of the log that is shorter than a second.
 func TestPrintedTimesOfDatabase(t *testing.T) {
 	at := func(ms int) time.Time { return time.Date(2026, 12, 17, 3, 0, 0, ms*1e6, time.UTC) }
-	points := []recovery.Point{{Time: at(50_000), End: at(60_700)}, {Time: at(30_000), End: at(60_200)}, {Time: at(0), End: at(10_300)}}
-	recovery.DateByEnd(points)
+	points := []backup.Point{{Time: at(50_000), End: at(60_700)}, {Time: at(30_000), End: at(60_200)}, {Time: at(0), End: at(10_300)}}
+	backup.DateByEnd(points)
 	all := []Range{{at(10_300), at(10_900)}, {at(60_200), at(90_500)}}
 	choose := func(r RestoreRequest) int {
 		t.Helper()

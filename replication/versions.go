@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -107,10 +107,10 @@ func (s Status) unlisted(now time.Time) bool {
 
 // inspection searches the versions of a dataset in a bucket for tampering.
 type inspection struct {
-	recovery.Inspector
+	backup.Inspector
 	method   pointMethod
 	target   Location
-	options  recovery.Options
+	options  backup.Options
 	attacked time.Time // all later pieces of a log are searched for additions; zero: only doubtful pieces
 }
 
@@ -127,7 +127,7 @@ func (d Dataset) inspection(target Location) (i inspection, err error) {
 		return i, err
 	}
 	i.options, err = i.method.options(at)
-	i.target, i.Inspector = target, recovery.Inspector{Bucket: at.Store.(store.Versioner), Prefix: i.options.Prefix, Key: i.options.Key, AllSign: target.locked()}
+	i.target, i.Inspector = target, backup.Inspector{Bucket: at.Store.(store.Versioner), Prefix: i.options.Prefix, Key: i.options.Key, AllSign: target.locked()}
 	return i, err
 }
 
@@ -135,8 +135,8 @@ func (d Dataset) inspection(target Location) (i inspection, err error) {
 func (l Location) locked() bool { return l.S3.Lock.Period > 0 }
 
 // find returns the tampering with the index and the settings, and that with the data.
-func (i inspection) find(ctx context.Context) (index, data []recovery.Tampering, _ error) {
-	for needed, log := (dblog.Needed{}), []recovery.Tampering(nil); ; {
+func (i inspection) find(ctx context.Context) (index, data []backup.Tampering, _ error) {
+	for needed, log := (dblog.Needed{}), []backup.Tampering(nil); ; {
 		found, err := i.Repository(ctx, i.options)
 		if err != nil || !i.method.traits().hasLog || len(found.Points) == 0 {
 			return found.Index, found.Packs, err
@@ -152,12 +152,12 @@ func (i inspection) find(ctx context.Context) (index, data []recovery.Tampering,
 }
 
 // describe returns nil if there is no tampering.
-func (i inspection) describe(all []recovery.Tampering) *Hidden {
+func (i inspection) describe(all []backup.Tampering) *Hidden {
 	if len(all) == 0 {
 		return nil
 	}
 	h := &Hidden{
-		Dataset: i.method.Name, Store: i.target.Name, Since: recovery.Earliest(all).UTC(), Locked: i.target.locked(),
+		Dataset: i.method.Name, Store: i.target.Name, Since: backup.Earliest(all).UTC(), Locked: i.target.locked(),
 		Second: i.target.Name != i.method.Targets[0].Name,
 	}
 	for _, t := range all {
@@ -181,7 +181,7 @@ const (
 
 // hidden searches a target for hidden versions. The error is store.ErrNoVersions if a store without a lock does not allow that.
 func (d Dataset) hidden(ctx context.Context, target Location, search depth) (_ *Hidden, err error) {
-	var index, data []recovery.Tampering
+	var index, data []backup.Tampering
 	i, err := d.inspection(target)
 	if err == nil && search == indexFirst {
 		index, err = i.Index(ctx)
@@ -212,7 +212,7 @@ func (d Dataset) findHidden(ctx context.Context, from string, search depth) *Hid
 
 // explain returns the hidden versions in a store instead of an error that they may have caused.
 func (d Dataset) explain(ctx context.Context, from string, err error) error {
-	causes := []error{recovery.ErrNone, recovery.ErrDamaged, recovery.ErrKey, dblog.ErrMissing, store.ErrNotFound}
+	causes := []error{backup.ErrNone, backup.ErrDamaged, backup.ErrKey, dblog.ErrMissing, store.ErrNotFound}
 	if slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) }) {
 		if found := d.findHidden(ctx, from, everything); found != nil {
 			return found

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
@@ -34,7 +34,7 @@ func newAttackRig(t *testing.T, server *storetest.Server, lock time.Duration) *a
 	settings.Lock.Period = lock
 	rig.target = Location{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}
 	rig.dataset.Targets, rig.dataset.MaxChange = []Location{rig.target}, 1
-	rig.dataset.Points.Retention = recovery.Retention{Daily: 1}
+	rig.dataset.Points.Retention = backup.Retention{Daily: 1}
 	var err error
 	if rig.home, err = rig.open(t.Context(), rig.target); err != nil {
 		t.Fatal(err)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -107,7 +107,7 @@ func (a *app) warnOfDamage(damage error) {
 }
 
 // changeShare returns the larger of the shares of files and bytes. One large file must not hide many small files.
-func changeShare(change *recovery.Change) string {
+func changeShare(change *backup.Change) string {
 	if change == nil {
 		return "-"
 	}
@@ -124,13 +124,13 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		amount = "CHANGED"
 	}
 	if len(found.Lost) > 0 {
-		defer p.linef("Lost from the store: %s", strings.Join(words.Each(found.Lost, recovery.FormatTime), ", "))
+		defer p.linef("Lost from the store: %s", strings.Join(words.Each(found.Lost, backup.FormatTime), ", "))
 	}
 	if len(points) > 0 && points[0].Machine != nil {
 		p.machinePoints(found, amount, now)
 		return
 	}
-	content, methods := "FILES", slices.ContainsFunc(points, func(one recovery.Point) bool { return one.Method != "" })
+	content, methods := "FILES", slices.ContainsFunc(points, func(one backup.Point) bool { return one.Method != "" })
 	if methods { // a base backup is always one file
 		content = "METHOD"
 	}
@@ -161,7 +161,7 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		if found.Changes != nil {
 			sent = changeShare(found.Changes[i])
 		}
-		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(files),
+		t.add(c(backup.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))), c(files),
 			c(words.Bytes(float64(one.Size))), c(sent), state)
 	}
 	p.table(t)
@@ -169,8 +169,8 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 		p.linef("Method of the latest base backup: %s", points[0].Method)
 		p.linef("Each base backup can be restored with --to, and only a dump with --dsn-file.")
 	}
-	if i := slices.IndexFunc(points, func(one recovery.Point) bool { return one.Trimmed(points) }); i >= 0 {
-		p.linef("Until %s, only the times of these base backups can be restored: their log has expired.", recovery.FormatTime(points[i].ShownTime()))
+	if i := slices.IndexFunc(points, func(one backup.Point) bool { return one.Trimmed(points) }); i >= 0 {
+		p.linef("Until %s, only the times of these base backups can be restored: their log has expired.", backup.FormatTime(points[i].ShownTime()))
 	}
 	for _, r := range found.Ranges {
 		if r.To.Sub(r.From) > time.Nanosecond {
@@ -190,7 +190,7 @@ func (p *page) machinePoints(found replication.Restorable, amount string, now ti
 		if found.Changes != nil {
 			sent = changeShare(found.Changes[i])
 		}
-		t.add(c(recovery.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))),
+		t.add(c(backup.FormatTime(one.ShownTime())), c(words.Duration(max(now.Sub(one.Time), 0))),
 			c(words.Bytes(float64(one.Size))), c(read), c(sent), states[0])
 		for _, state := range states[1:] {
 			t.add(c(""), c(""), c(""), c(""), c(""), state)
@@ -199,7 +199,7 @@ func (p *page) machinePoints(found replication.Restorable, amount string, now ti
 	p.table(t)
 }
 
-func machineStates(one recovery.Point, now time.Time) (states []cell) {
+func machineStates(one backup.Point, now time.Time) (states []cell) {
 	if one.Damage != "" {
 		states = append(states, cs(red, "damaged: "+one.Damage))
 	}
@@ -212,7 +212,7 @@ func machineStates(one recovery.Point, now time.Time) (states []cell) {
 	switch m := one.Machine; {
 	case m == nil:
 		return append(states, c("files, not a machine"))
-	case m.Consistency == recovery.CrashConsistent:
+	case m.Consistency == backup.CrashConsistent:
 		states = append(states, cs(yellow, replication.ConsistencyText(m.MachineState)))
 	default:
 		states = append(states, c(replication.ConsistencyText(m.MachineState)))

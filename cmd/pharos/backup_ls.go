@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -88,13 +88,13 @@ func (a *app) list(ctx context.Context, d replication.Dataset, r replication.Res
 		Entries []listedEntry `json:"entries"`
 	}{Entries: []listedEntry{}}
 	p := a.page()
-	r.Selected = func(point recovery.Point, earlier []recovery.Point) {
+	r.Selected = func(point backup.Point, earlier []backup.Point) {
 		if result.Point = point.ShownTime(); a.output != "json" {
-			a.errPage().linef("Recovery point %s of %s:", recovery.FormatTime(result.Point), d.Name)
+			a.errPage().linef("Recovery point %s of %s:", backup.FormatTime(result.Point), d.Name)
 		}
 		a.warnOfPoint(point, earlier)
 	}
-	err := d.List(ctx, r, depth, func(e recovery.Entry) {
+	err := d.List(ctx, r, depth, func(e backup.Entry) {
 		if listed := newListedEntry(e, d.Points != nil); a.output == "json" {
 			result.Entries = append(result.Entries, listed)
 		} else {
@@ -107,7 +107,7 @@ func (a *app) list(ctx context.Context, d replication.Dataset, r replication.Res
 	return err
 }
 
-func newListedEntry(e recovery.Entry, hasOwner bool) listedEntry {
+func newListedEntry(e backup.Entry, hasOwner bool) listedEntry {
 	listed := listedEntry{Path: e.Path, Type: entryTypes[e.Mode.Type()].name, Size: e.Size, Target: e.Target, Modified: e.Modified.UTC()}
 	if !utf8.ValidString(e.Path) {
 		listed.Bytes = []byte(e.Path)

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/transfer"
 )
 
@@ -103,11 +103,11 @@ func (b *restoreBar) keep(now time.Time) {
 }
 
 func phaseText(p *transfer.Phase, now time.Time) string {
-	text := "base backup " + recovery.FormatTime(p.Time)
+	text := "base backup " + backup.FormatTime(p.Time)
 	if p.Log && p.Time.IsZero() {
 		text = "log"
 	} else if p.Log {
-		text = "log to " + recovery.FormatTime(p.Time)
+		text = "log to " + backup.FormatTime(p.Time)
 	}
 	a := p.Amount(now)
 	text += "  " + words.Bytes(float64(a.DoneBytes))

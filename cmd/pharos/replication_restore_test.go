@@ -6,18 +6,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication"
 )
 
 func TestWarningOfInconsistentPoint(t *testing.T) {
-	point := func(hoursAgo time.Duration, changed ...string) recovery.Point {
-		p := recovery.Point{Time: noon.Add(-hoursAgo*time.Hour + time.Millisecond)}
+	point := func(hoursAgo time.Duration, changed ...string) backup.Point {
+		p := backup.Point{Time: noon.Add(-hoursAgo*time.Hour + time.Millisecond)}
 		p.Changed = changed
 		return p
 	}
 	const warning = "Warning: recovery point 2026-11-23 12:00:00 is inconsistent: a.raw, b\\u000a changed during the backup.\n"
-	for want, points := range map[string][]recovery.Point{
+	for want, points := range map[string][]backup.Point{
 		"": {point(0), point(1, "a.raw")},
 		warning + "For the last consistent one before it, use --at \"2026-11-23 10:00:00\"\n": {point(0, "a.raw", "b\n"), point(1, "a.raw"), point(2)},
 		warning + "There is no consistent recovery point before it.\n":                        {point(0, "a.raw", "b\n")},
@@ -32,7 +32,7 @@ func TestWarningOfInconsistentPoint(t *testing.T) {
 func TestEntriesOfAnIncompleteRestoreHaveTheirOwnLines(t *testing.T) {
 	var out, errs strings.Builder
 	a := &app{out: &out, err: &errs, getenv: func(string) string { return "" }}
-	result := &replication.RestoredFiles{Restored: recovery.Restored{Failed: []recovery.Failure{{Path: "a\n", Error: "x"}, {Path: "b", Error: "y"}}}}
+	result := &replication.RestoredFiles{Restored: backup.Restored{Failed: []backup.Failure{{Path: "a\n", Error: "x"}, {Path: "b", Error: "y"}}}}
 	code := a.reportError(nil, &commandError{a.restoredFiles(result, "to")})
 	const want = "Not restored (2).\n  a\\u000a: x\n  b: y\npharos: partially applied: the restore is not complete\n"
 	if code != exitPartial || errs.String() != want {

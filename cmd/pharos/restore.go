@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/replication/transfer"
@@ -145,7 +145,7 @@ func (a *app) restoreInPlace(ctx context.Context, f runFlags) error {
 		return err
 	}
 	if _, offset := f.At.Local().Zone(); offset != 0 && !f.At.IsZero() {
-		a.errPage().linef("%s UTC is %s in your time zone.", recovery.FormatTime(f.At), f.At.Local().Format(time.DateTime+" MST"))
+		a.errPage().linef("%s UTC is %s in your time zone.", backup.FormatTime(f.At), f.At.Local().Format(time.DateTime+" MST"))
 	}
 	return a.startRun(ctx, f)
 }
@@ -174,7 +174,7 @@ func (a *app) clone(ctx context.Context, cfg replication.Config, d replication.D
 		return err
 	}
 	return a.printResult(result, func(p *page) {
-		p.linef("Defined %s from the recovery point %s of %s. It is shut off, and its links are down.", name, recovery.FormatTime(result.Point), d.Name)
+		p.linef("Defined %s from the recovery point %s of %s. It is shut off, and its links are down.", name, backup.FormatTime(result.Point), d.Name)
 		for _, w := range result.Warnings {
 			p.linef("Warning: %s.", w)
 		}
@@ -222,27 +222,27 @@ func (a *app) restore(ctx context.Context, d replication.Dataset, r replication.
 }
 
 // warnOfPoint prints the reasons why the files of a recovery point may not work.
-func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
+func (a *app) warnOfPoint(p backup.Point, earlier []backup.Point) {
 	if p.Damage != "" {
 		a.errPage().linef("Warning: %s.", safe(p.DamageText()))
 	}
 	if c := p.Suspect; c != nil {
 		a.errPage().linef("Warning: recovery point %s is suspect: %s.\nFor the last good one, use --at %q",
-			recovery.FormatTime(p.ShownTime()), replication.ChangeText(c), c.Good.UTC().Format(time.DateTime))
+			backup.FormatTime(p.ShownTime()), replication.ChangeText(c), c.Good.UTC().Format(time.DateTime))
 	}
 	if !p.Consistent() {
 		advice := "There is no consistent recovery point before it."
-		if i := slices.IndexFunc(earlier, recovery.Point.Consistent); i >= 0 {
-			advice = fmt.Sprintf("For the last consistent one before it, use --at %q", recovery.FormatTime(earlier[i].ShownTime()))
+		if i := slices.IndexFunc(earlier, backup.Point.Consistent); i >= 0 {
+			advice = fmt.Sprintf("For the last consistent one before it, use --at %q", backup.FormatTime(earlier[i].ShownTime()))
 		}
 		a.errPage().linef("Warning: recovery point %s is inconsistent: %s.\n%s",
-			recovery.FormatTime(p.ShownTime()), safe(p.Inconsistency("during the backup")), advice)
+			backup.FormatTime(p.ShownTime()), safe(p.Inconsistency("during the backup")), advice)
 	}
-	if p.Machine != nil && p.Machine.Consistency == recovery.CrashConsistent {
-		a.errPage().linef("Warning: recovery point %s is crash-consistent: its disks are as after a power failure.", recovery.FormatTime(p.ShownTime()))
+	if p.Machine != nil && p.Machine.Consistency == backup.CrashConsistent {
+		a.errPage().linef("Warning: recovery point %s is crash-consistent: its disks are as after a power failure.", backup.FormatTime(p.ShownTime()))
 	}
 	if p.Inexact != "" {
-		a.errPage().linef("Warning: the base backup of %s may not be exact: %s.", recovery.FormatTime(p.ShownTime()), safe(p.Inexact))
+		a.errPage().linef("Warning: the base backup of %s may not be exact: %s.", backup.FormatTime(p.ShownTime()), safe(p.Inexact))
 	}
 	for _, d := range p.Dependencies {
 		a.errPage().linef("Warning: the image %s needs %q, which is not in this recovery point.", safe(d.Image), d.Needs)
@@ -251,14 +251,14 @@ func (a *app) warnOfPoint(p recovery.Point, earlier []recovery.Point) {
 
 // restoreError adds the flag or the next step to the error of a restore.
 func restoreError(err error, d replication.Dataset, r replication.RestoreRequest) error {
-	if errors.Is(err, recovery.ErrDevice) {
+	if errors.Is(err, backup.ErrDevice) {
 		err = fmt.Errorf("%w: add --overwrite to replace its content", err)
 	}
 	var damaged *replication.DamagedBaseError
 	switch {
 	case errors.Is(err, replication.ErrNoObjects):
 		return usagef("dataset %s is a database, which is restored completely: it has no files for ls or --prefix", d.Name)
-	case errors.Is(err, recovery.ErrNoEntry):
+	case errors.Is(err, backup.ErrNoEntry):
 		return fmt.Errorf("%w: see 'pharos backup ls %s'", err, d.Name)
 	case errors.Is(err, replication.ErrNoPoints):
 		return usagef("--at is for recovery points: dataset %s has none", d.Name)
@@ -278,7 +278,7 @@ func restoreError(err error, d replication.Dataset, r replication.RestoreRequest
 	case errors.Is(err, replication.ErrEmptyCopy):
 		return fmt.Errorf("%w: see 'pharos replication status %s' for other stores, and name one with --from", err, d.Name)
 	case errors.As(err, &damaged):
-		return fmt.Errorf("%w\nTo restore from the base backup before it, start the command again with an empty destination and --base %q", err, recovery.FormatTime(damaged.Earlier))
+		return fmt.Errorf("%w\nTo restore from the base backup before it, start the command again with an empty destination and --base %q", err, backup.FormatTime(damaged.Earlier))
 	case errors.As(err, new(*replication.IncompleteError)):
 		return fmt.Errorf("%w\nStart the command again to continue", err)
 	}
@@ -307,19 +307,19 @@ func (a *app) restoredObjects(result *objects.Restored) error {
 }
 
 func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error {
-	name := recovery.FormatTime(result.Point)
+	name := backup.FormatTime(result.Point)
 	err := a.printResult(result, func(p *page) {
 		p.linef("Restored %s of the recovery point %s to %s; %d %s there already.", words.Count(int(result.Files), "file"), name, to, result.Present,
 			words.Plural(int(result.Present), "was", "were"))
 		if result.Machine != nil {
-			p.linef("The disks are sparse raw images. %s still names the disks of the source: see docs/machines.md before you start it.", recovery.DefinitionFile)
+			p.linef("The disks are sparse raw images. %s still names the disks of the source: see docs/machines.md before you start it.", backup.DefinitionFile)
 		}
 	})
-	failures := func(all []recovery.Failure) []string {
-		return words.Each(all, func(f recovery.Failure) string { return f.Path + ": " + f.Error })
+	failures := func(all []backup.Failure) []string {
+		return words.Each(all, func(f backup.Failure) string { return f.Path + ": " + f.Error })
 	}
 	problems := slices.Concat(
-		entryList("Damaged at the target", "The readable parts of a file have the ending "+recovery.Partial+". Try an earlier recovery point or another target.", result.Damaged),
+		entryList("Damaged at the target", "The readable parts of a file have the ending "+backup.Partial+". Try an earlier recovery point or another target.", result.Damaged),
 		entryList("Not restored", "", failures(result.Failed)),
 		entryList("Restored without some attributes", "Restore as root, to a file system that has extended attributes.", failures(result.Inexact)),
 		entryList("Kept, because they differ or can't be read", "Add --overwrite to replace them.", result.Conflicts))
@@ -356,7 +356,7 @@ func conflictError(n int, noun string, first []string) error {
 
 func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine string) error {
 	err := a.printResult(result, func(p *page) {
-		p.linef("Restored the base backup of %s and the log after it.", recovery.FormatTime(result.Base))
+		p.linef("Restored the base backup of %s and the log after it.", backup.FormatTime(result.Base))
 		if result.Replaced {
 			p.linef("Later backups are of another server, and were left out. To restore one of them, name its time with --at.")
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/kopia/kopia/snapshot/snapshotfs"
 	"github.com/minio/minio-go/v7"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -88,9 +88,9 @@ func asOfOnce(ctx context.Context) {
 	if program == "pharos" {
 		bucket = must(store.AsOf(ctx, bucket, "", at))
 	}
-	r := must(recovery.Open(ctx, recovery.Options{Store: bucket, Key: must(recovery.ReadKey(filepath.Join(dir, "key")))}))
+	r := must(backup.Open(ctx, backup.Options{Store: bucket, Key: must(backup.ReadKey(filepath.Join(dir, "key")))}))
 	defer r.Close()
-	must(r.Restore(ctx, must(r.Points(ctx))[0], recovery.RestoreOptions{To: to}, &transfer.Progress{}))
+	must(r.Restore(ctx, must(r.Points(ctx))[0], backup.RestoreOptions{To: to}, &transfer.Progress{}))
 }
 
 // restoreWithKopia does the work of 'kopia repository connect' and 'kopia restore', with an empty cache. Like Pharos, it

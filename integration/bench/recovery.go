@@ -23,7 +23,7 @@ import (
 	"filippo.io/age"
 	"github.com/minio/minio-go/v7"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
@@ -106,15 +106,15 @@ func recoverOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	key, err := recovery.ReadKey(filepath.Join(dir, "key"))
+	key, err := backup.ReadKey(filepath.Join(dir, "key"))
 	if err != nil {
 		return err
 	}
-	o, progress := recovery.Options{Store: bucket, Key: key}, &transfer.Progress{}
+	o, progress := backup.Options{Store: bucket, Key: key}, &transfer.Progress{}
 	if restore == "" {
 		o.Folder = filepath.Join(dir, "cache-"+flag.Arg(3))
 	}
-	r, err := recovery.Create(ctx, o)
+	r, err := backup.Create(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -122,16 +122,16 @@ func recoverOnce(ctx context.Context) error {
 	if restore != "" {
 		points, err := r.Points(ctx)
 		if err == nil {
-			_, err = r.Restore(ctx, points[0], recovery.RestoreOptions{To: restore}, progress)
+			_, err = r.Restore(ctx, points[0], backup.RestoreOptions{To: restore}, progress)
 		}
 		return err
 	}
-	from, err := recovery.OpenSource(filepath.Join(dir, "source"))
+	from, err := backup.OpenSource(filepath.Join(dir, "source"))
 	if err == nil {
 		_, err = r.Backup(ctx, from, false, progress)
 	}
 	if err == nil {
-		err = r.Expire(ctx, recovery.Retention{Hourly: 24})
+		err = r.Expire(ctx, backup.Retention{Hourly: 24})
 	}
 	return err
 }

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
-	"github.com/scloudstack/pharos/recovery"
 )
 
 // The procedures of libvirt's protocol with which the phases of a backup begin.
@@ -115,9 +115,9 @@ func (b backups) during(procedure uint32, act func()) string {
 }
 
 // latest returns the latest recovery point in a store.
-func (b backups) latest(store string) recovery.Point {
+func (b backups) latest(store string) backup.Point {
 	b.t.Helper()
-	var found struct{ Points []recovery.Point }
+	var found struct{ Points []backup.Point }
 	must(b.t, b.decode("replication points "+b.m.Name+" --from "+store, &found))
 	return found.Points[0]
 }
@@ -134,7 +134,7 @@ func (b backups) restore(store string) string {
 }
 
 // run makes a recovery point in the store vault, and checks it.
-func (b backups) run(reasons string) *recovery.MachineNote {
+func (b backups) run(reasons string) *backup.MachineNote {
 	b.t.Helper()
 	b.mustRun()
 	return b.check("vault", reasons)
@@ -149,7 +149,7 @@ func (b backups) mustRun() {
 
 // check compares the latest recovery point with the disks, except for the system of a running guest. It checks the reasons
 // for full reads, such as "vdb:new_disk vdc:no_bitmaps" or "*" for any, and that the backup has left nothing behind.
-func (b backups) check(store, reasons string) *recovery.MachineNote {
+func (b backups) check(store, reasons string) *backup.MachineNote {
 	b.t.Helper()
 	note, dir := b.latest(store).Machine, b.restore(store)
 	defer os.RemoveAll(dir)

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/recovery"
 )
 
 // TestSoakBackupConsistency has a guest that writes a counter to two file systems in turn, and never syncs them.
@@ -46,7 +46,7 @@ func TestSoakBackupConsistency(t *testing.T) {
 		}
 		note := b.latest("vault").Machine
 		t.Logf("counters %v, %s for %v", counters, note.Consistency, note.Frozen)
-		if ahead := counters[0] - counters[1]; ahead < 0 || ahead > 1 || counters[0] <= last || note.Consistency != recovery.Frozen {
+		if ahead := counters[0] - counters[1]; ahead < 0 || ahead > 1 || counters[0] <= last || note.Consistency != backup.Frozen {
 			t.Fatalf("expected a frozen guest, and counters above %d that differ by at most 1", last)
 		}
 		last = counters[0]
@@ -157,7 +157,7 @@ func TestSoakBackupFreeze(t *testing.T) {
 
 	t.Log("another program has frozen the guest")
 	b.hv.Virsh("domfsfreeze", "db")
-	if note := b.run(""); note.Consistency != recovery.CrashConsistent || !b.m.Frozen() {
+	if note := b.run(""); note.Consistency != backup.CrashConsistent || !b.m.Frozen() {
 		t.Errorf("found %+v, expected that the guest stays frozen", note)
 	}
 	b.hv.Virsh("domfsthaw", "db")
@@ -177,7 +177,7 @@ func TestSoakBackupFreeze(t *testing.T) {
 	})
 	b.expect(0, "replication run db", "crash-consistent: the guest agent did not answer")
 	testkit.Eventually(t, b.idle)
-	if note := b.run(""); note.Consistency != recovery.Frozen {
+	if note := b.run(""); note.Consistency != backup.Frozen {
 		t.Errorf("found %+v after the return of the agent", note)
 	}
 }
@@ -209,7 +209,7 @@ func TestSoakBackupChanges(t *testing.T) {
 	step("its memory is saved", "*", func() { hv.Virsh("managedsave", "db", "--running") })
 	m.Boot().Exec("test -e /dev/vdd") // only the saved state has it
 	step("it is shut down", "*", m.Shutdown)
-	if note := b.run(""); note.Consistency != recovery.ShutOff {
+	if note := b.run(""); note.Consistency != backup.ShutOff {
 		t.Errorf("found %+v after the second backup of a machine that was shut down", note)
 	}
 	step("two disks are exchanged", "vdb:other_image vdc:other_image", func() {

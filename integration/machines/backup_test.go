@@ -7,11 +7,11 @@ import (
 	"os"
 	"testing"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -32,7 +32,7 @@ func TestBackupOfRunningMachine(t *testing.T) {
 	m.Change("vdb", 3, smallDisk)
 	m.Exec("echo unsynced >/data/file")
 	note, dir := b.run(""), b.restore("vault")
-	if d, _ := note.Disk("vdb"); note.Consistency != recovery.Frozen || d.Read != 3<<17 {
+	if d, _ := note.Disk("vdb"); note.Consistency != backup.Frozen || d.Read != 3<<17 {
 		t.Errorf("found %+v, expected a frozen guest and 3 blocks of vdb", note)
 	}
 	hypervisor.Run(t, "e2fsck", "-fn", dir+"/vda.raw")

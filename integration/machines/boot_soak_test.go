@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication/restorer"
 )
 
@@ -124,7 +124,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 64 << 20, Data: 32 << 20}}}, "")
 	first := s.web.Checksum("vdb")
 	repair := damage(t, s.storeChange())
-	var stored struct{ Points []recovery.Point }
+	var stored struct{ Points []backup.Point }
 	must(t, s.decode("replication points web", &stored))
 	earlier := stored.Points[1].ShownTime().UTC().Format(time.DateTime)
 

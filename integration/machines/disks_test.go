@@ -9,16 +9,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // lastPoint returns the note of the latest recovery point of a machine.
-func (n *node) lastPoint(dataset string) (note recovery.MachineNote, sent int64) {
+func (n *node) lastPoint(dataset string) (note backup.MachineNote, sent int64) {
 	n.t.Helper()
-	var found struct{ Points []recovery.Point }
+	var found struct{ Points []backup.Point }
 	must(n.t, n.decode("replication points "+dataset, &found))
 	return *found.Points[0].Machine, found.Points[0].Sent
 }

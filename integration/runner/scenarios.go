@@ -51,13 +51,13 @@ func variants(tests []marked) (all []scenario) {
 	seaweedFS := scenario{peer: "seaweedfs", env: []string{"PHAROS_S3=seaweedfs"}}
 	add("SeaweedFS", seaweedFS, 1, "store", "^TestS3(Errors)?$")
 	add("SeaweedFS", seaweedFS, 2, "replication/objects", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|BitRotWithoutMD5|DifficultKeys)$")
-	add("SeaweedFS", seaweedFS, 2, "integration/recovery", "^TestOnlyTheStoreIsLeft$")
+	add("SeaweedFS", seaweedFS, 2, "integration/backup", "^TestOnlyTheStoreIsLeft$")
 
 	newest := scenario{peer: "postgresql", wrapper: []string{"integration/peers/postgresql"}}
 	const postgreSQL = "PostgreSQL|Tablespaces|PointInTime/postgresql"
-	add("the newest PostgreSQL", newest, 2, "integration/recovery", postgreSQL)
+	add("the newest PostgreSQL", newest, 2, "integration/backup", postgreSQL)
 	newest.tier = tier.Soaking
-	add("the newest PostgreSQL, long forms", newest, 4, "integration/recovery", postgreSQL)
+	add("the newest PostgreSQL, long forms", newest, 4, "integration/backup", postgreSQL)
 
 	libvirt := scenario{env: []string{"PHAROS_LIBVIRT=system"}}
 	add("libvirtd as root", libvirt, 3, "integration/machines", "TestBackupOf|TestSwitchoverOf|TestDrillOf")

@@ -16,7 +16,7 @@ var smokeTests = []marked{
 	{pkg: "integration/dnssec", test: "TestSecondariesFollow"},
 	{pkg: "integration/dashboard", test: "TestPage"},
 	{pkg: "integration/databases", test: "TestPostgreSQLPair/site-dead"},
-	{pkg: "integration/recovery", test: "TestPointInTime"},
+	{pkg: "integration/backup", test: "TestPointInTime"},
 	{pkg: "integration/machines", test: "TestBackupOfRunningMachine"},
 	{pkg: "integration/shop", test: "TestFixedNights/city-a-lost-mariadb"},
 	{pkg: "integration/shop", test: "TestFixedNights/both-cities-lost-postgresql"},

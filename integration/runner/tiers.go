@@ -49,7 +49,7 @@ func (r *runner) test(ctx context.Context) error {
 // are those of internal/node.
 var (
 	noRace    = []string{"integration", "cmd/pharos", "policy", "internal/config", "internal/engine", "internal/report", "internal/summary"}
-	shortRace = []string{"cluster", "plan", "recovery"} // their long tests would take minutes
+	shortRace = []string{"cluster", "plan", "backup"} // their long tests would take minutes
 )
 
 // hasRaces reports whether the race detector runs on a package.
@@ -106,7 +106,7 @@ func stages(packages []string) [][]lane {
 	// guests crawl, and the judge of the shop sees real outages.
 	alone := lane{[]string{"integration/databases", "integration/machines"}, 1, 3}
 	nights := lane{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
-	busy := lane{[]string{"integration/recovery", "integration/dashboard"}, 1, 4}
+	busy := lane{[]string{"integration/backup", "integration/dashboard"}, 1, 4}
 	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab"}, 2, 6}
 	stories := lane{[]string{"integration/stories"}, 1, 6} // their ramps and holds run in real time
 	parts := lane{nil, 3, 6}

@@ -10,16 +10,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/shop/judge"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
 // restorable is the output of 'pharos backup list'.
 type restorable struct {
-	Points []recovery.Point
+	Points []backup.Point
 	Ranges []replication.Range
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
@@ -20,7 +20,7 @@ var errGained = errors.New("the application has gained a file of root")
 // A task prepares work on the dataset below a top folder, and returns one attempt of it.
 type task func(ctx context.Context, top string) (attempt func(n int) error, err error)
 
-var work = map[string]task{"open": open, "backup": backup, "restore": restore}
+var work = map[string]task{"open": open, "backup": backUp, "restore": restore}
 
 // repeat makes attempts until its input has ended, and some have succeeded and some were refused.
 func repeat(prepare task, top string) error {
@@ -83,7 +83,7 @@ func open(ctx context.Context, top string) (func(int) error, error) {
 	return func(n int) error { return steps[n%len(steps)]() }, nil
 }
 
-func createRepository(ctx context.Context, top string) (*recovery.Repository, error) {
+func createRepository(ctx context.Context, top string) (*backup.Repository, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err
@@ -92,24 +92,24 @@ func createRepository(ctx context.Context, top string) (*recovery.Repository, er
 	if err := errors.Join(os.WriteFile(keyFile, []byte(identity.String()), 0o600), os.Mkdir(target, 0o700)); err != nil {
 		return nil, err
 	}
-	key, errKey := recovery.ReadKey(keyFile)
+	key, errKey := backup.ReadKey(keyFile)
 	s, errStore := store.OpenDir(target)
 	if err := errors.Join(errKey, errStore); err != nil {
 		return nil, err
 	}
-	return recovery.Create(ctx, recovery.Options{Store: s, Prefix: "files/", Key: key, Folder: top + "/node/cache"})
+	return backup.Create(ctx, backup.Options{Store: s, Prefix: "files/", Key: key, Folder: top + "/node/cache"})
 }
 
-func backUpPath(ctx context.Context, r *recovery.Repository, path string) (recovery.Point, error) {
-	from, err := recovery.OpenSource(path)
+func backUpPath(ctx context.Context, r *backup.Repository, path string) (backup.Point, error) {
+	from, err := backup.OpenSource(path)
 	if err != nil {
-		return recovery.Point{}, err
+		return backup.Point{}, err
 	}
 	return r.Backup(ctx, from, true, new(transfer.Progress))
 }
 
-// backup stores the folder and its file in turn.
-func backup(ctx context.Context, top string) (func(int) error, error) {
+// backUp stores the folder and its file in turn.
+func backUp(ctx context.Context, top string) (func(int) error, error) {
 	r, err := createRepository(ctx, top)
 	path := top + "/app/" + dataset
 	return func(n int) error {
@@ -131,7 +131,7 @@ func restore(ctx context.Context, top string) (func(int) error, error) {
 	p, err := backUpPath(ctx, r, path)
 	return func(n int) error {
 		to := []string{path, path + ".restore"}[n%2]
-		_, err := r.Restore(ctx, p, recovery.RestoreOptions{To: to, Overwrite: true}, new(transfer.Progress))
+		_, err := r.Restore(ctx, p, backup.RestoreOptions{To: to, Overwrite: true}, new(transfer.Progress))
 		return errors.Join(err, safepath.RemoveAll(path+".restore"))
 	}, err
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -18,7 +18,7 @@ const defaultSlotLimit = 10 << 30
 const defaultLast = 3
 
 // defaultRetention applies to datasets without the key retention.
-var defaultRetention = recovery.Retention{Last: defaultLast, Hourly: 24, Daily: 14, Monthly: 12}
+var defaultRetention = backup.Retention{Last: defaultLast, Hourly: 24, Daily: 14, Monthly: 12}
 
 // origin reads the source of a dataset: a folder in a store, or a path, a database or a machine.
 func (r *settingsReader) origin(n *yamlNode, d *replication.Dataset) {
@@ -109,7 +109,7 @@ func (r *settingsReader) snapshotCommand(n *yamlNode, p *replication.Points, set
 }
 
 func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
-	var keep recovery.Retention
+	var keep backup.Retention
 	count := func(dst *int) decodeFunc { return integer(r.decoder, dst, 0, 10_000) }
 	r.object(n, "datasets.NAME.retention",
 		optional("last", count(&keep.Last)),
@@ -121,7 +121,7 @@ func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 		optional("log", r.duration(&keep.Log, time.Minute, 3650*24*time.Hour)),
 	)
 	r.reject(n, "log", p != nil && p.Database == nil, "has no meaning without from.database")
-	if keep == (recovery.Retention{Log: keep.Log}) {
+	if keep == (backup.Retention{Log: keep.Log}) {
 		r.errorf(n, "expected at least one number, such as {daily: 14}")
 	}
 	if !n.has("last") {

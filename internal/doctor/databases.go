@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery/dblog"
 	"github.com/scloudstack/pharos/replication"
 )
 

@@ -9,9 +9,9 @@ import (
 	"os"
 	"slices"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/node"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -73,7 +73,7 @@ func (d *doctor) nodeKey(context.Context) Finding {
 func (d *doctor) recoveryKey(datasets []replication.Dataset) {
 	const object = "recovery key"
 	file := datasets[0].Points.KeyFile // all datasets have the same key
-	key, err := recovery.ReadKey(file)
+	key, err := backup.ReadKey(file)
 	if err != nil {
 		d.add(object, unusableSecret(err, file, "run age-keygen -o "+file))
 		return
@@ -105,7 +105,7 @@ func decrypts(ctx context.Context, ds replication.Dataset, target string) Findin
 	switch _, err := ds.Restorable(ctx, target, nil); {
 	case err == nil:
 		return passed("decrypts the recovery points")
-	case errors.Is(err, recovery.ErrKey):
+	case errors.Is(err, backup.ErrKey):
 		return failed(err, "install the key with which they were made, or give the dataset another folder")
 	case ctx.Err() != nil: // the error can call them damaged
 		return slow

@@ -9,44 +9,46 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
-// backup is a dataset with recovery points in one store.
-type backup struct {
+// datasetStore is a dataset with recovery points in one store.
+type datasetStore struct {
 	replication.Status
 	settings Dataset
 }
 
-func (b backup) url() string { return datasetURL(b.Dataset) + "?store=" + url.QueryEscape(b.Target) }
+func (b datasetStore) url() string {
+	return datasetURL(b.Dataset) + "?store=" + url.QueryEscape(b.Target)
+}
 
 func datasetURL(name string) string { return "/backups/" + url.PathEscape(name) }
 
 // text returns the source and the store.
-func (b backup) text() string {
+func (b datasetStore) text() string {
 	return cmp.Or(words.Prefix("database ", b.settings.Database), words.Prefix("machine ", b.settings.Machine), "files") + " in " + b.Target
 }
 
-func (b backup) filtered() string { return b.Dataset + " " + b.text() }
+func (b datasetStore) filtered() string { return b.Dataset + " " + b.text() }
 
 // backups returns all backups, those with problems first.
-func backups(b BackupBackend, s *state) (all []backup) {
+func backups(b BackupBackend, s *state) (all []datasetStore) {
 	for _, status := range s.datasets {
 		if status.Keys != nil {
-			all = append(all, backup{status, b.Dataset(status.Dataset)})
+			all = append(all, datasetStore{status, b.Dataset(status.Dataset)})
 		}
 	}
-	return troubledFirst(all, func(b backup) bool { return s.latestBackup(b).Level != "" })
+	return troubledFirst(all, func(b datasetStore) bool { return s.latestBackup(b).Level != "" })
 }
 
 // latestBackup returns the age of the latest backup and the condition of its job, as its owner has reported them.
-func (s *state) latestBackup(b backup) tableCell {
+func (s *state) latestBackup(b datasetStore) tableCell {
 	c := tableCell{Text: s.since(b.CompleteTo) + " ago", Note: b.Reason}
 	switch _, known := b.RPO(s.now()); {
 	case !known:
@@ -73,7 +75,7 @@ type backupData struct {
 }
 
 // describeBackup returns a backup with the cached content of its store.
-func (d *Dashboard) describeBackup(s *state, b backup, period time.Duration) backupData {
+func (d *Dashboard) describeBackup(s *state, b datasetStore, period time.Duration) backupData {
 	v := backupData{Name: b.Dataset, Text: b.text(), URL: b.url(), Latest: s.latestBackup(b), Drill: s.datasetDrill(b)}
 	if holders := words.Each(b.Keys, func(k replication.KeyHolder) string { return k.Node }); !slices.Contains(holders, s.Node.Name) {
 		v.Notice = "This node can't read backups: that needs the role replicate and the recovery key. " + cmp.Or(words.Prefix("Open this page on ", words.Or(holders)), "No node has reported that key") + "."
@@ -95,7 +97,7 @@ func (d *Dashboard) describeBackup(s *state, b backup, period time.Duration) bac
 	}
 	for _, p := range v.points {
 		if p.level == policy.Critical {
-			v.Suspects = append(v.Suspects, recovery.FormatTime(p.shown)+" UTC is "+p.state)
+			v.Suspects = append(v.Suspects, backup.FormatTime(p.shown)+" UTC is "+p.state)
 		}
 	}
 	v.Timeline, v.Summary = v.timeline(gaps, period), v.Summary+" · latest size "+words.Bytes(float64(v.points[0].size))
@@ -105,7 +107,7 @@ func (d *Dashboard) describeBackup(s *state, b backup, period time.Duration) bac
 // backupsPage returns the timelines of the backups on one page. Only their stores are read.
 func (d *Dashboard) backupsPage(_ *http.Request, s *state, p *partData) error {
 	p.template, p.Title = "backups", "Backups"
-	p.Data = words.Each(paginate(p, backups(d.backend, s), backup.filtered), func(b backup) backupData { return d.describeBackup(s, b, 0) })
+	p.Data = words.Each(paginate(p, backups(d.backend, s), datasetStore.filtered), func(b datasetStore) backupData { return d.describeBackup(s, b, 0) })
 	return nil
 }
 
@@ -131,7 +133,7 @@ func (d *Dashboard) datasetPage(r *http.Request, s *state, p *partData) error {
 	if i < 0 {
 		return api.ErrNotFound.Errorf("there is no dataset %q with backups%s", name, words.Prefix(" in ", store))
 	}
-	b := backup{s.datasets[i], d.backend.Dataset(name)}
+	b := datasetStore{s.datasets[i], d.backend.Dataset(name)}
 	days, _ := strconv.ParseUint(r.FormValue("days"), 10, 8) // 0 if it is invalid
 	v := datasetData{backupData: d.describeBackup(s, b, time.Duration(days)*24*time.Hour), Dataset: b.settings, Days: int(days), MayDrill: s.role >= api.Operate}
 	v.At = cmp.Or(r.FormValue(paramAt), "latest")
@@ -151,7 +153,7 @@ func (d *Dashboard) datasetPage(r *http.Request, s *state, p *partData) error {
 	}
 	v.Points.Head = []string{"Time (UTC)", "Size", "Sent", "State", ""}
 	for _, one := range paginate(p, v.points, func(one point) string { return one.state }) {
-		at := recovery.FormatTime(one.shown)
+		at := backup.FormatTime(one.shown)
 		action := tableCell{Text: v.Button, URL: v.Form + "?" + url.Values{paramDataset: {name}, paramAt: {at}}.Encode()}
 		v.Points.Rows = append(v.Points.Rows, []tableCell{{Text: at}, {Text: words.Bytes(float64(one.size))}, {Text: words.Bytes(float64(one.sent))}, {Text: one.state, Level: one.level}, action})
 	}
@@ -160,7 +162,7 @@ func (d *Dashboard) datasetPage(r *http.Request, s *state, p *partData) error {
 }
 
 // datasetDrill returns the result of the last drill that had a dataset.
-func (s *state) datasetDrill(b backup) tableCell {
+func (s *state) datasetDrill(b datasetStore) tableCell {
 	var last *plan.Run
 	for _, name := range b.settings.Drills {
 		if r := plan.LastDrill(s.plans.Drills, name); r != nil && slices.Contains(r.Datasets, b.Dataset) && (last == nil || r.Started.After(last.Started)) {

@@ -17,11 +17,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -100,10 +100,10 @@ func wantInPage(t *testing.T, page string, texts ...string) {
 func hour(n float64) time.Time { return noon.Add(time.Duration(n * float64(time.Hour))) }
 
 // points returns recovery points with consecutive serials at some hours after noon, the latest first.
-func points(hours ...float64) []recovery.Point {
-	list := make([]recovery.Point, len(hours))
+func points(hours ...float64) []backup.Point {
+	list := make([]backup.Point, len(hours))
 	for i, h := range hours {
-		list[i] = recovery.Point{Time: hour(h), End: hour(h), Size: int64(1000 * (len(hours) - i))}
+		list[i] = backup.Point{Time: hour(h), End: hour(h), Size: int64(1000 * (len(hours) - i))}
 		list[i].Serial = uint64(len(hours) - i)
 	}
 	return list
@@ -140,7 +140,7 @@ func TestGaps(t *testing.T) {
 
 func TestTimelineOfADatabase(t *testing.T) {
 	found := replication.Restorable{Points: points(-3.99, -4, -10), Ranges: []replication.Range{span(-10, -6), span(-4, 0)}}
-	found.Points[1].Suspect = &recovery.Change{Bytes: 1, OfBytes: 2}
+	found.Points[1].Suspect = &backup.Change{Bytes: 1, OfBytes: 2}
 	l := newListing(found, noon)
 	shapes := func(all []shapeData) []string {
 		return words.Each(all, func(s shapeData) string { return fmt.Sprintf("%s %g+%g", s.Class, s.X, s.Width) })
@@ -166,7 +166,7 @@ func TestPageOfADatabase(t *testing.T) {
 		b.add("orders", "vault", Dataset{Database: "shopdb", Places: []string{"edge-a"}, Drills: []string{"rebuild"}})
 		b.read = func(context.Context, string) (replication.Restorable, error) {
 			found := replication.Restorable{Points: points(-4, -10), Ranges: []replication.Range{span(-10, -6), span(-4, 0)}}
-			found.Points[0].Suspect = &recovery.Change{Bytes: 1, OfBytes: 2}
+			found.Points[0].Suspect = &backup.Change{Bytes: 1, OfBytes: 2}
 			return found, nil
 		}
 		failed := plan.Run{ID: "rebuild-1", Request: plan.Request{Plan: "rebuild"}, Datasets: []string{"orders"}, State: plan.DrillFailed, Problem: "no space"}
@@ -246,7 +246,7 @@ func TestNodeWithoutKeyReadsNoStore(t *testing.T) {
 func TestMachinesAndZones(t *testing.T) {
 	b := withBackups()
 	b.add("files", "vault", Dataset{})
-	b.add("vms.web-1", "vault", Dataset{Machine: "web-1", Places: []string{"edge-r"}}).Machine = replication.MachineState{Host: "edge-a", Consistency: recovery.CrashConsistent}
+	b.add("vms.web-1", "vault", Dataset{Machine: "web-1", Places: []string{"edge-r"}}).Machine = replication.MachineState{Host: "edge-a", Consistency: backup.CrashConsistent}
 	b.add("vms.web-2", "vault", Dataset{Machine: "web-2"}).State = replication.State{Condition: replication.Failing, Reason: "no such pool"}
 	b.status.Zones = []api.Zone{
 		{Name: "a.example.", Source: "file", Serial: 2026121701, Records: 12, Loaded: hour(-1)},

@@ -111,7 +111,7 @@ func (c *catalog) read(ctx context.Context, e *catalogEntry) {
 	defer func() { // also after a panic
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if e.pending, e.err = false, err; err == nil { // recovery.ErrNone is no empty listing: a directory may not be mounted
+		if e.pending, e.err = false, err; err == nil { // backup.ErrNone is no empty listing: a directory may not be mounted
 			e.listing = newListing(found, begun)
 		}
 		e.expires = time.Now().Add(min(max(time.Minute, 20*time.Since(begun)), 15*time.Minute)) // a slow store is read less often

@@ -24,7 +24,7 @@ func pages(b BackupBackend, s *state, path string) (list []optionData) {
 	}{
 		{"/", "Overview", true},
 		{"/backups", "Backups", len(all) > 0},
-		{"/machines", "Machines", slices.ContainsFunc(all, func(b backup) bool { return b.settings.Machine != "" })},
+		{"/machines", "Machines", slices.ContainsFunc(all, func(b datasetStore) bool { return b.settings.Machine != "" })},
 		{"/zones", "Zones", len(s.Zones) > 0},
 		{"/history", "History", len(s.Summary.Sites)+len(s.copies()) > 0},
 	} {
@@ -96,8 +96,8 @@ type tableCell struct {
 // machinesPage returns the virtual machines with their backups. It reads no store.
 func (d *Dashboard) machinesPage(_ *http.Request, s *state, p *partData) error {
 	t := tableData{Head: []string{"Machine", "Latest backup", "Consistency", "Place for a restore", "Last drill"}, Empty: "No dataset has a virtual machine."}
-	all := slices.DeleteFunc(backups(d.backend, s), func(b backup) bool { return b.settings.Machine == "" })
-	for _, b := range paginate(p, all, backup.filtered) {
+	all := slices.DeleteFunc(backups(d.backend, s), func(b datasetStore) bool { return b.settings.Machine == "" })
+	for _, b := range paginate(p, all, datasetStore.filtered) {
 		consistency := tableCell{Text: cmp.Or(strings.ReplaceAll(string(b.Machine.Consistency), "_", " "), "unknown")}
 		if b.Machine.CrashConsistent() {
 			consistency.Level = policy.Warning

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -286,7 +286,7 @@ func (d *Dashboard) restoreForm(ctx context.Context, s *state, form formData, q 
 	}
 	at := "latest"
 	if !q.At.IsZero() {
-		at = recovery.FormatTime(q.At) + " UTC"
+		at = backup.FormatTime(q.At) + " UTC"
 	}
 	form.Title, form.Back, form.Fields = "Restore "+q.Dataset, datasetURL(q.Dataset), []fieldData{{paramDataset, q.Dataset}, {paramAt, at}}
 	form.Command = fmt.Sprintf("pharos restore %s --at %q", q.Dataset, at)

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/recovery"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -27,14 +27,14 @@ func newListing(found replication.Restorable, read time.Time) listing {
 		state, level := pointState(p, read)
 		l.points = append(l.points, point{p.Time, p.ShownTime(), p.Serial, p.Size, p.Sent, state, level})
 	}
-	if i := slices.IndexFunc(found.Points, func(p recovery.Point) bool { return p.Trimmed(found.Points) }); i >= 0 {
+	if i := slices.IndexFunc(found.Points, func(p backup.Point) bool { return p.Trimmed(found.Points) }); i >= 0 {
 		l.logFrom = found.Points[max(0, i-1)].Time
 	}
 	return l
 }
 
 // pointState returns the most important statement about a recovery point.
-func pointState(p recovery.Point, now time.Time) (string, policy.Severity) {
+func pointState(p backup.Point, now time.Time) (string, policy.Severity) {
 	switch {
 	case p.Damage != "":
 		return "damaged: " + p.Damage, policy.Critical
@@ -48,7 +48,7 @@ func pointState(p recovery.Point, now time.Time) (string, policy.Severity) {
 		return "inconsistent: " + p.Inconsistency("meanwhile"), policy.Warning
 	case len(p.Dependencies) > 0:
 		return p.DependencyText(), policy.Warning
-	case p.Machine != nil && p.Machine.Consistency == recovery.CrashConsistent:
+	case p.Machine != nil && p.Machine.Consistency == backup.CrashConsistent:
 		return replication.ConsistencyText(p.Machine.MachineState), policy.Warning
 	case p.Verified:
 		return "verified", policy.OK
@@ -138,7 +138,7 @@ func (l listing) timeline(gaps []replication.Range, period time.Duration) *timel
 	pen := "M"
 	for _, x := range slices.Sorted(maps.Keys(worst)) {
 		p := worst[x]
-		at := recovery.FormatTime(p.shown)
+		at := backup.FormatTime(p.shown)
 		t.Marks = append(t.Marks, shapeData{Class: string(p.level), Title: at + " UTC, " + p.state, X: percent(x), At: at})
 		t.Sizes += fmt.Sprintf("%s%g %.1fh0", pen, percent(x), chartHeight*(1-float64(sizes[x])/float64(max(1, largest))))
 		t.Largest, pen = words.Bytes(float64(largest)), "L"

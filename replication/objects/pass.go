@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/recovery"
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
@@ -50,7 +50,7 @@ type Options struct {
 	CompareCount int
 
 	SpoolDir string // for pending changes; empty: the folder for temporary files
-	Clock    recovery.Clock
+	Clock    backup.Clock
 	Limiter  *transfer.Limiter
 	Progress *transfer.Progress // its field Started is the start of the pass
 }

@@ -40,13 +40,13 @@ func (p *Progress) Find(o store.Object, reads bool) {
 	}
 }
 
-// Found implements recovery.Progress. Files count as objects.
+// Found implements backup.Progress. Files count as objects.
 func (p *Progress) Found(files, bytes int64) {
 	p.Objects.Store(p.DoneObjects.Load() + files)
 	p.Bytes.Store(p.DoneBytes.Load() + bytes)
 }
 
-// Done implements recovery.Progress.
+// Done implements backup.Progress.
 func (p *Progress) Done(files, bytes int64) {
 	p.DoneObjects.Add(files)
 	p.DoneBytes.Add(bytes)

@@ -1,0 +1,2 @@
+// Package backup tests the restore of databases with real servers.
+package backup

@@ -1,2 +1,0 @@
-// Package recovery tests the restore of databases with real servers.
-package recovery
