@@ -23,7 +23,7 @@ import (
 
 func TestMechanismsHaveOneOwner(t *testing.T) {
 	all := readProgram(t)
-	owners := slices.Concat(all.in("plan"), all.in("promotion"), all.in("database/replicaset")) // of the members of databases
+	owners := slices.Concat(all.in("plan"), all.in("database/failover"), all.in("database/replicaset")) // of the members of databases
 	for _, c := range []struct {
 		name  string
 		found []string

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 var serverFull = &database.Error{Fault: database.Refused, Err: errors.New("too many clients")}
@@ -22,7 +22,7 @@ func (w *world) criticalAlarms(ctx context.Context) (texts []string) {
 	measured := w.lag()
 	plans := map[string]lag.PlanState{"orders": {Promoted: p.runner.PromotionAdvice(ctx, "orders", measured[0].Primaries())}}
 	roles, _ := lag.Alarms(measured, plans, nil, time.Now())
-	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), roles, promotion.Alarms(p.overviews(), time.Now())) {
+	for _, a := range slices.Concat(p.runner.Alarms(ctx), p.guard.Alarms(ctx), roles, failover.Alarms(p.overviews(), time.Now())) {
 		if a.Severity == policy.Critical {
 			texts = append(texts, a.Headline()+". "+a.Remedy)
 		}

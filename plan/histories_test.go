@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // history is a night in which a run and the voters once gave two writers, lost a row, or never ended.
@@ -180,7 +180,7 @@ func TestFenceThatStaysIsExplained(t *testing.T) {
 				})
 				for _, pause := range []time.Duration{10 * time.Second, 80 * time.Second} {
 					time.Sleep(pause)
-					for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
+					for _, a := range failover.Alarms(w.operated().overviews(), time.Now()) {
 						texts = append(texts, a.Headline()+". "+a.Remedy+": "+a.Command)
 						if strings.Contains(a.Command, "failover") {
 							t.Errorf("%s: found the command %q, expected none that gives up the rows of remote", name, a.Command)
@@ -389,7 +389,7 @@ func TestHoldOfAnUnknownRun(t *testing.T) {
 		pairNight(t, engine, nil, func(ctx context.Context, w *world) (texts []string) {
 			alarms := func() {
 				time.Sleep(7 * time.Second)
-				for _, a := range promotion.Alarms(w.operated().overviews(), time.Now()) {
+				for _, a := range failover.Alarms(w.operated().overviews(), time.Now()) {
 					texts = append(texts, fmt.Sprint(a.Severity, ": ", a.Headline(), ". ", a.Remedy, ": ", a.Command))
 				}
 			}

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // The joint simulation lets runs and automatic failovers meet at one database, under random faults.
@@ -203,7 +203,7 @@ func (w *world) needsChoice(ctx context.Context) (needed bool) {
 	w.locked(func() {
 		needed = (w.has("pass the fence") || slices.ContainsFunc(mistakes, w.has)) && !slices.ContainsFunc(w.Lacks("city-a"), lost)
 	})
-	return needed && len(w.criticalAlarms(ctx)) > 0 && !slices.ContainsFunc(w.operated().overviews(), promotion.Overview.Possible)
+	return needed && len(w.criticalAlarms(ctx)) > 0 && !slices.ContainsFunc(w.operated().overviews(), failover.Overview.Possible)
 }
 
 // refenceTime is the time that the nodes have to fence a server that has returned from a snapshot without its fence.
@@ -220,7 +220,7 @@ func (w *world) checkFence() {
 	}
 }
 
-// TestJointSchedules runs the real Runner and the real promotion.Manager on each node. PHAROS_SEED=N begins with that night.
+// TestJointSchedules runs the real Runner and the real failover.Manager on each node. PHAROS_SEED=N begins with that night.
 func TestJointSchedules(t *testing.T) {
 	tier.Soak(t, 20*time.Minute, tier.AlsoTest, tier.Seeded)
 	first := tier.Seed(t)

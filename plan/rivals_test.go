@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // In these nights, the owner of a run or a voter has no majority, so the voters can lack both the record and the hold of the run.
@@ -129,7 +129,7 @@ func TestRivalOfTheReplica(t *testing.T) {
 				w.locked(func() { w.switchOff("city-a") })
 				time.Sleep(10 * time.Second)
 				overviews := w.node("edge-b").process.overviews()
-				for _, a := range promotion.Alarms(overviews, time.Now()) {
+				for _, a := range failover.Alarms(overviews, time.Now()) {
 					texts = append(texts, a.Headline()+". "+a.Remedy)
 				}
 				return append(texts, overviews[0].PrimaryText(time.Time.String))

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // voters has the surroundings of the real managers of promotions. Raft is a map with the real rules of the register.
@@ -57,21 +57,21 @@ func (w *world) inSync(primary policy.SiteID) bool {
 
 // startVoter runs the manager of a process, connected as in internal/node.
 func (p *process) startVoter() {
-	cfg := promotion.Config{Node: p.Name, Databases: p.w.voters.pairs}
+	cfg := failover.Config{Node: p.Name, Databases: p.w.voters.pairs}
 	for _, n := range allNodes {
-		cfg.Voters = append(cfg.Voters, promotion.Voter(n))
+		cfg.Voters = append(cfg.Voters, failover.Voter(n))
 	}
-	c := promotion.Cluster{Registers: p, Members: p.guard.Cluster, Leader: p.leader, Send: p.send, State: p.state, Promoted: p.promoted, Reports: p.reports}
-	p.manager = promotion.New(cfg, c, slog.New(slog.DiscardHandler))
+	c := failover.Cluster{Registers: p, Members: p.guard.Cluster, Leader: p.leader, Send: p.send, State: p.state, Promoted: p.promoted, Reports: p.reports}
+	p.manager = failover.New(cfg, c, slog.New(slog.DiscardHandler))
 	p.start(p.manager.Run)
 }
 
 // overviews returns the state of the pair as the operator sees it on this node; nil without a pair.
-func (p *process) overviews() []promotion.Overview {
+func (p *process) overviews() []failover.Overview {
 	if p.manager == nil {
 		return nil
 	}
-	return promotion.Overviews(p.w.voters.pairs, p.manager.Status(), nil, nil, time.Now())
+	return failover.Overviews(p.w.voters.pairs, p.manager.Status(), nil, nil, time.Now())
 }
 
 func (n *node) hasMajority(w *world) bool { return w.majorityOfSites(n.reaches) }
@@ -145,7 +145,7 @@ func (p *process) Commit(ctx context.Context, c register.Change) (now register.R
 }
 
 func (p *process) send(to policy.NodeID, message []byte) {
-	var receiver *promotion.Manager
+	var receiver *failover.Manager
 	_ = p.do("", func() error {
 		if n := p.w.node(to); p.w.connected(p.node, n) {
 			receiver = n.process.manager
@@ -157,17 +157,17 @@ func (p *process) send(to policy.NodeID, message []byte) {
 	}
 }
 
-func (p *process) promoted(ctx context.Context, r promotion.Report) error {
+func (p *process) promoted(ctx context.Context, r failover.Report) error {
 	entry, err := r.Entry()
 	return errors.Join(err, p.publish(ctx, r.Database, r.To), p.store(ctx, entry, false))
 }
 
-func (p *process) reports(_ context.Context, name string) (list []promotion.Report) {
+func (p *process) reports(_ context.Context, name string) (list []failover.Report) {
 	_ = p.do("", func() error {
 		if p.w.voters.manual {
-			list = slices.Repeat([]promotion.Report{{Opened: time.Now()}}, maxPerHour)
+			list = slices.Repeat([]failover.Report{{Opened: time.Now()}}, maxPerHour)
 		}
-		list = append(list, promotion.Reports(slices.Collect(maps.Values(p.entries)), name)...)
+		list = append(list, failover.Reports(slices.Collect(maps.Values(p.entries)), name)...)
 		return nil
 	})
 	return list

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database/databasetest"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/safeguard/bounded"
@@ -26,7 +26,7 @@ import (
 )
 
 // The world of the simulation has three sites, each with a database server and a store, and four
-// nodes with a real Runner and, if the database has a pair, a real promotion.Manager. Only their surroundings
+// nodes with a real Runner and, if the database has a pair, a real failover.Manager. Only their surroundings
 // are simulated: this file has the nodes and their network, voters_test.go Raft, and servers_test.go the data.
 
 const (
@@ -111,7 +111,7 @@ type process struct {
 	w       *world
 	runner  *Runner
 	guard   *replicaset.Guard
-	manager *promotion.Manager // nil without a pair
+	manager *failover.Manager // nil without a pair
 	client  *databasetest.Client
 	ctx     context.Context // of the runner's loop
 	stop    context.CancelFunc

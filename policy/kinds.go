@@ -30,7 +30,7 @@ const (
 	KindBypass      Kind = "bypass"       // an operator used --break-glass approvals; key: NODE/TIME
 	KindDrill       Kind = "drill"        // a drill of a plan; key: the run; rank: the version of the record
 	KindPrimary     Kind = "primary"      // a member of a database was promoted; key: the database; rank: the version of the record
-	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see promotion.Publisher
+	KindRoles       Kind = "roles"        // the roles of the members of a database; key: the database; rank: see failover.Publisher
 	KindPromotion   Kind = "promotion"    // the report of an automatic promotion; key: DATABASE/ID
 	KindDirection   Kind = "direction"    // the source of a dataset has changed; key: NODE/DATASET
 	KindCopy        Kind = "copy"         // the last complete copy of a dataset to a site; key: DATASET/SITE

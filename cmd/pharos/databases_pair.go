@@ -4,21 +4,21 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // databaseResult is a database in the output of 'pharos databases'.
 type databaseResult struct {
 	lag.Status
-	Failover *promotion.Overview `json:"failover,omitempty"` // nil without automatic failover
+	Failover *failover.Overview `json:"failover,omitempty"` // nil without automatic failover
 }
 
-func withFailovers(list []lag.Status, failovers []promotion.Overview) []databaseResult {
+func withFailovers(list []lag.Status, failovers []failover.Overview) []databaseResult {
 	return words.Each(list, func(d lag.Status) databaseResult {
 		result := databaseResult{Status: d}
-		if i := slices.IndexFunc(failovers, func(o promotion.Overview) bool { return o.Database == d.Database }); i >= 0 {
+		if i := slices.IndexFunc(failovers, func(o failover.Overview) bool { return o.Database == d.Database }); i >= 0 {
 			result.Failover = &failovers[i]
 		}
 		return result
@@ -26,7 +26,7 @@ func withFailovers(list []lag.Status, failovers []promotion.Overview) []database
 }
 
 // pair prints the primary of a database, and whether it would fail over now.
-func (p *page) pair(o promotion.Overview, now time.Time) {
+func (p *page) pair(o failover.Overview, now time.Time) {
 	clock := func(t time.Time) string { return clockTime(now, t) }
 	p.linef("%s: %s", o.Database, o.PrimaryText(clock))
 	p.linef("%s", o.FailoverText())
@@ -36,7 +36,7 @@ func (p *page) pair(o promotion.Overview, now time.Time) {
 }
 
 // promotions prints the reports of the last automatic promotions. o may be nil.
-func (p *page) promotions(o *promotion.Overview, now time.Time) {
+func (p *page) promotions(o *failover.Overview, now time.Time) {
 	if o == nil || len(o.Reports) == 0 {
 		return
 	}

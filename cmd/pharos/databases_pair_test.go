@@ -4,18 +4,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 func TestPairInWords(t *testing.T) {
 	opened := time.Date(2026, 3, 1, 3, 12, 11, 0, time.Local)
-	o := promotion.Overview{Status: promotion.Status{Database: "orders", Primary: "city-b"}, Pair: []policy.SiteID{"city-a", "city-b"}}
+	o := failover.Overview{Status: failover.Status{Database: "orders", Primary: "city-b"}, Pair: []policy.SiteID{"city-a", "city-b"}}
 	show := func(p *page) { p.pair(o, opened.Add(time.Hour)) }
 	wantPage(t, "orders: primary at city-b.\nAutomatic failover to city-a is possible now.\n", show)
 
-	o.Obstacles = []promotion.Obstacle{{Reason: promotion.RunsAlone, Site: "city-b"}}
-	o.Promoted, o.Reports = true, []promotion.Report{{From: "city-a", To: "city-b", Cause: promotion.NoReply, Failed: opened.Add(-3100 * time.Millisecond), Opened: opened}}
+	o.Obstacles = []failover.Obstacle{{Reason: failover.RunsAlone, Site: "city-b"}}
+	o.Promoted, o.Reports = true, []failover.Report{{From: "city-a", To: "city-b", Cause: failover.NoReply, Failed: opened.Add(-3100 * time.Millisecond), Opened: opened}}
 	wantPage(t, `orders: primary at city-b since 03:12:11 (automatic failover: city-a is down). Outage: 3.1s. Data loss: none.
 Automatic failover is not possible now: city-b runs alone. It is possible again when city-a is in sync.
 `, show)

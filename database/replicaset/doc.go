@@ -1,4 +1,4 @@
-// Package replicaset owns the members of a database. Runs (package plan) and voters (package promotion) decide
+// Package replicaset owns the members of a database. Runs (package plan) and voters (package failover) decide
 // which member is the primary. Both change the members through this package, and never call each other.
 //
 //   - Session and Member reach a server, and keep its lock alive.

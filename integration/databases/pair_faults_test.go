@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // pairFault is a failure or planned work, with its result.
@@ -392,7 +392,7 @@ func (p *pair) failWithOwner(primary, step string, fault ownerFault) {
 		testkit.Eventually(p.t, func() error {
 			s, err := p.status(observer)
 			// The failed owner is a voter, so too few are left for another failure.
-			other := func(o promotion.Obstacle) bool { return o.Reason != promotion.FewVoters }
+			other := func(o failover.Obstacle) bool { return o.Reason != failover.FewVoters }
 			if err == nil && slices.ContainsFunc(s.Failover.Obstacles, other) {
 				err = fmt.Errorf("found %+v, expected that another owner frees the register", s.Failover)
 			}

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 const pairConfig = `
@@ -194,7 +194,7 @@ func (p *pair) checkRows() {
 type pairStatus struct {
 	lag.Status
 	Failover struct {
-		promotion.Status
+		failover.Status
 		Promotions int
 		CompleteTo time.Time `json:"complete_to"`
 	}

@@ -9,11 +9,11 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication/appfolder"
 	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/zones/serial"
@@ -52,11 +52,11 @@ type Status struct {
 
 	Secondaries []serial.Status `json:"secondaries,omitempty" doc:"the zones with secondaries; only on nodes with the role dns"`
 
-	Databases []lag.Status         `json:"databases,omitempty" doc:"replication of the configured databases"`
-	Failovers []promotion.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`
-	Runs      []plan.Run           `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
-	Folders   appfolder.States     `json:"folders,omitempty" doc:"the folders that applications use, or would use after a failover"`
-	Places    []restorer.Status    `json:"places,omitempty" doc:"the places where datasets can be restored, with the data that restores have replaced"`
+	Databases []lag.Status        `json:"databases,omitempty" doc:"replication of the configured databases"`
+	Failovers []failover.Overview `json:"failovers,omitempty" doc:"the databases with automatic failover"`
+	Runs      []plan.Run          `json:"runs,omitempty" doc:"runs of disaster-recovery plans that have not ended"`
+	Folders   appfolder.States    `json:"folders,omitempty" doc:"the folders that applications use, or would use after a failover"`
+	Places    []restorer.Status   `json:"places,omitempty" doc:"the places where datasets can be restored, with the data that restores have replaced"`
 
 	Reports []summary.NodeReport `json:"-"` // from which Summary is made, with Decision; see Client.Reports
 }

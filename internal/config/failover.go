@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // failover reads the settings for the automatic failover of a database. An election of the voters
@@ -76,10 +76,10 @@ func (r *settingsReader) findPair(members *yamlNode, d *database.Config) {
 
 // setPromotion fills in the voters and the databases with failover.
 func (r *settingsReader) setPromotion(root *yamlNode) {
-	c := &r.s.Promotion
+	c := &r.s.Failover
 	c.Node, c.Observe = r.s.Node.Name, r.s.Observe
 	for _, m := range r.s.Plans.Nodes {
-		c.Voters = append(c.Voters, promotion.Voter{Name: m.Name, Site: m.Site})
+		c.Voters = append(c.Voters, failover.Voter{Name: m.Name, Site: m.Site})
 	}
 	for _, d := range r.s.Databases.Databases {
 		if d.Failover != nil {
@@ -92,7 +92,7 @@ func (r *settingsReader) setPromotion(root *yamlNode) {
 // validateVoters rejects voters that have no majority after the loss of one site.
 func (r *settingsReader) validateVoters(n *yamlNode, f *database.Failover) {
 	const remedy = "give the role plan to nodes in three sites; a site with role: witness needs no database"
-	voters := r.s.Promotion.Voters
+	voters := r.s.Failover.Voters
 	if len(voters) == 0 {
 		r.errorf(n, "no node has the role plan: %s", remedy)
 		return
@@ -104,7 +104,7 @@ func (r *settingsReader) validateVoters(n *yamlNode, f *database.Failover) {
 	if count[""] > 0 {
 		return // the site of a node is reported already
 	}
-	largest := slices.MaxFunc(voters, func(a, b promotion.Voter) int { return cmp.Compare(count[a.Site], count[b.Site]) }).Site
+	largest := slices.MaxFunc(voters, func(a, b failover.Voter) int { return cmp.Compare(count[a.Site], count[b.Site]) }).Site
 	if left, majority := len(voters)-count[largest], len(voters)/2+1; left < majority {
 		r.errorf(n, "the loss of %s leaves %d of %s with the role plan, expected a majority of %d: %s",
 			largest, left, words.Count(len(voters), "node"), majority, remedy)

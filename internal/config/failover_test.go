@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 func TestFailoverHasItsDefaultsAndImpliesSynchronous(t *testing.T) {
@@ -33,11 +33,11 @@ databases:
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := s.Promotion
+		got := s.Failover
 		if len(got.Databases) != 1 || !got.Databases[0].Synchronous || *got.Databases[0].Failover != want || got.Node != "b1" {
 			t.Errorf("%s: found %+v, expected orders with %+v", value, got, want)
 		}
-		if diff := cmp.Diff([]promotion.Voter{{Name: "a1", Site: "a"}, {Name: "b1", Site: "b"}, {Name: "r1", Site: "r"}}, got.Voters); diff != "" {
+		if diff := cmp.Diff([]failover.Voter{{Name: "a1", Site: "a"}, {Name: "b1", Site: "b"}, {Name: "r1", Site: "r"}}, got.Voters); diff != "" {
 			t.Error(diff)
 		}
 	}

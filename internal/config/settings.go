@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"net/netip"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/drill"
@@ -13,7 +14,6 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/probe"
 	"github.com/scloudstack/pharos/probe/hosts"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/transfer"
@@ -84,7 +84,7 @@ type Settings struct {
 	Databases   lag.Config
 	Plans       plan.Config
 	Drills      drill.Config
-	Promotion   promotion.Config
+	Failover    failover.Config
 
 	Policy  *policy.Config
 	Targets []probe.Target // targets that this node checks, without duplicates

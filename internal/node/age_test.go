@@ -15,12 +15,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/drill"
 	"github.com/scloudstack/pharos/integration/tier"
 	runreport "github.com/scloudstack/pharos/internal/report"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -264,7 +264,7 @@ func (c *agingCluster) switchOver(day int) string {
 
 func (c *agingCluster) promote(day int) {
 	now := time.Now()
-	c.check(c.nodes[1].storeReport(c.t.Context(), promotion.Report{
-		ID: fmt.Sprint(day), Database: "orders", From: "city-a", To: "city-b", Cause: promotion.NoReply, Owner: "b1", Failed: now, Claimed: now, Opened: now,
+	c.check(c.nodes[1].storeReport(c.t.Context(), failover.Report{
+		ID: fmt.Sprint(day), Database: "orders", From: "city-a", To: "city-b", Cause: failover.NoReply, Owner: "b1", Failed: now, Claimed: now, Opened: now,
 	}))
 }

@@ -5,25 +5,25 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // failovers returns the state of each database with failover, without its promotions.
-func (n *Node) failovers() []promotion.Overview {
-	databases := n.state().running.settings.Promotion.Databases
+func (n *Node) failovers() []failover.Overview {
+	databases := n.state().running.settings.Failover.Databases
 	if len(databases) == 0 {
 		return nil
 	}
-	var others []promotion.VoterReport
-	for _, s := range sections[[]promotion.Status](&n.reports, "promotion") {
-		others = append(others, promotion.VoterReport{Statuses: s.Value, Received: s.Received})
+	var others []failover.VoterReport
+	for _, s := range sections[[]failover.Status](&n.reports, "promotion") {
+		others = append(others, failover.VoterReport{Statuses: s.Value, Received: s.Received})
 	}
-	return promotion.Overviews(databases, n.promoter.status(), others, n.databases(), clock())
+	return failover.Overviews(databases, n.promoter.status(), others, n.databases(), clock())
 }
 
 // claimed returns the site of the member that the register of a database names as running alone, or "".
@@ -38,8 +38,8 @@ func (n *Node) claimed(database string) policy.SiteID {
 }
 
 // failoversWithReports returns the state of each database with failover, and its promotions.
-func (n *Node) failoversWithReports() []promotion.Overview {
-	if len(n.state().running.settings.Promotion.Databases) == 0 {
+func (n *Node) failoversWithReports() []failover.Overview {
+	if len(n.state().running.settings.Failover.Databases) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -49,7 +49,7 @@ func (n *Node) failoversWithReports() []promotion.Overview {
 }
 
 // failoversAfter is failoversWithReports for a caller that has all runs.
-func (n *Node) failoversAfter(ctx context.Context, runs []plan.Run) []promotion.Overview {
+func (n *Node) failoversAfter(ctx context.Context, runs []plan.Run) []failover.Overview {
 	list := n.failovers()
 	for i, o := range list {
 		list[i].SetReports(n.promotionReports(ctx, o.Database), func(t time.Time) bool {
@@ -66,7 +66,7 @@ func (n *Node) failoverAlarms() []policy.AlarmStatus {
 	if voter, _ := n.promoter.running(); voter == nil {
 		return nil
 	}
-	return promotion.Alarms(n.failovers(), clock())
+	return failover.Alarms(n.failovers(), clock())
 }
 
 // failingOver returns the databases whose automatic failover is under way.
@@ -91,7 +91,7 @@ func (n *Node) withFailovers(states map[string]lag.PlanState) map[string]lag.Pla
 
 // promotionNotices returns the last promotion of each database.
 func (n *Node) promotionNotices(ctx context.Context) (list []notify.Notice) {
-	for _, d := range n.state().running.settings.Promotion.Databases {
+	for _, d := range n.state().running.settings.Failover.Databases {
 		if reports := n.promotionReports(ctx, d.Name); len(reports) > 0 {
 			r := reports[len(reports)-1]
 			list = append(list, notify.Notice{

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/cluster"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/dnsserver"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
@@ -25,7 +26,6 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/decide"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 	"github.com/scloudstack/pharos/zones"
 )
@@ -284,7 +284,7 @@ services:
 		}
 		server.Set(dnsserver.Data{Zones: new(zones.Editor).Apply([]*zones.Zone{zone}, ready.Revision.Records), Revision: ready.Revision})
 		status, stored := e.State.Status(now), []policy.Entry{entry}
-		shown := []any{status, summary.New(status, nil), e.State.Notified(), replication.Directions(stored), promotion.Reports(stored, "orders"), auditPage(cluster.Records(stored), api.AuditQuery{Limit: 1}), auditVerdict(cluster.Verify(stored))}
+		shown := []any{status, summary.New(status, nil), e.State.Notified(), replication.Directions(stored), failover.Reports(stored, "orders"), auditPage(cluster.Records(stored), api.AuditQuery{Limit: 1}), auditVerdict(cluster.Verify(stored))}
 		if _, err := json.Marshal(shown); err != nil {
 			t.Error(err)
 		}

@@ -10,12 +10,12 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/internal/notify"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -34,16 +34,16 @@ type promoter struct {
 	disk    fault         // the voter can't save its data
 
 	mu      sync.Mutex // guards the fields below
-	cfg     promotion.Config
+	cfg     failover.Config
 	voter   *register.Voter // nil while they do not run, like manager and stop
-	manager *promotion.Manager
+	manager *failover.Manager
 	stop    context.CancelFunc
 }
 
 // promotionPart fails databases over, if this node has the role plan. Other nodes only show the result.
 func (n *Node) promotionPart(b *builder) (part, error) {
 	n.promoter = &promoter{
-		node: n, log: n.log.With("part", "promotion"), dataDir: b.settings.DataDir, cfg: b.settings.Promotion, changed: make(chan struct{}, 1),
+		node: n, log: n.log.With("part", "promotion"), dataDir: b.settings.DataDir, cfg: b.settings.Failover, changed: make(chan struct{}, 1),
 	}
 	p := part{name: "promotion", stopWithin: stopWithin, status: n.addFailovers, metrics: n.failoverMetrics}
 	if !b.settings.Node.Roles.Plan {
@@ -81,7 +81,7 @@ func (p *promoter) vote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	manager := promotion.New(cfg, p.node.promotionCluster(voter, p.sender(promotionChannel)), p.log)
+	manager := failover.New(cfg, p.node.promotionCluster(voter, p.sender(promotionChannel)), p.log)
 	p.setRunning(voter, manager, stop)
 	defer p.setRunning(nil, nil, nil)
 	group, ctx := supervise.WithContext(ctx)
@@ -90,7 +90,7 @@ func (p *promoter) vote(ctx context.Context) error {
 	return group.Wait()
 }
 
-func (p *promoter) setRunning(voter *register.Voter, manager *promotion.Manager, stop context.CancelFunc) {
+func (p *promoter) setRunning(voter *register.Voter, manager *failover.Manager, stop context.CancelFunc) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.voter, p.manager, p.stop = voter, manager, stop
@@ -100,7 +100,7 @@ func (p *promoter) setRunning(voter *register.Voter, manager *promotion.Manager,
 func (p *promoter) reconfigure(s *config.Settings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cfg = s.Promotion
+	p.cfg = s.Failover
 	p.applyConfig()
 	signal(p.changed)
 }
@@ -117,18 +117,18 @@ func (p *promoter) applyConfig() {
 	}
 }
 
-func voterNames(cfg promotion.Config) []policy.NodeID {
-	return words.Each(cfg.Voters, func(v promotion.Voter) policy.NodeID { return v.Name })
+func voterNames(cfg failover.Config) []policy.NodeID {
+	return words.Each(cfg.Voters, func(v failover.Voter) policy.NodeID { return v.Name })
 }
 
-func (p *promoter) config() promotion.Config {
+func (p *promoter) config() failover.Config {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.cfg
 }
 
 // running returns nil for both while they do not run.
-func (p *promoter) running() (*register.Voter, *promotion.Manager) {
+func (p *promoter) running() (*register.Voter, *failover.Manager) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.voter, p.manager
@@ -168,12 +168,12 @@ func (p *promoter) commit(ctx context.Context, change register.Change) (register
 }
 
 // status returns the pairs as this node sees them, nil while its voter does not run.
-func (p *promoter) status() []promotion.Status {
+func (p *promoter) status() []failover.Status {
 	voter, manager := p.running()
 	if voter == nil {
 		return nil
 	}
-	return promotion.WithGroup(manager.Status(), voter.Status())
+	return failover.WithGroup(manager.Status(), voter.Status())
 }
 
 func (p *promoter) alarms() []policy.AlarmStatus {
@@ -192,22 +192,22 @@ func (p *promoter) alarms() []policy.AlarmStatus {
 }
 
 // promotionCluster returns the functions that promotions need.
-func (n *Node) promotionCluster(voter *register.Voter, send func(policy.NodeID, []byte)) promotion.Cluster {
-	return promotion.Cluster{
+func (n *Node) promotionCluster(voter *register.Voter, send func(policy.NodeID, []byte)) failover.Cluster {
+	return failover.Cluster{
 		Registers: voter, Members: n.memberCluster(), Leader: func() policy.NodeID { return voter.Status().Leader }, Send: send,
 		State: n.decision, Promoted: n.promoted, Reports: n.promotionReports,
 	}
 }
 
 // promoted makes all nodes answer with a promoted member, and stores the report.
-func (n *Node) promoted(ctx context.Context, r promotion.Report) error {
+func (n *Node) promoted(ctx context.Context, r failover.Report) error {
 	return errors.Join(n.roles.Publish(ctx, r.Database, r.To), n.storeReport(ctx, r))
 }
 
 // storeReport stores the report and the audit record of a promotion, unless they exist.
-func (n *Node) storeReport(ctx context.Context, r promotion.Report) error {
+func (n *Node) storeReport(ctx context.Context, r failover.Report) error {
 	stored := n.promotionReports(ctx, r.Database)
-	if slices.ContainsFunc(stored, func(o promotion.Report) bool { return o.ID == r.ID }) {
+	if slices.ContainsFunc(stored, func(o failover.Report) bool { return o.ID == r.ID }) {
 		return nil
 	}
 	r.Waits = slices.ContainsFunc(n.promoter.config().Databases, func(d database.Config) bool { return d.Name == r.Database && d.Failover.NeverAlone })
@@ -219,7 +219,7 @@ func (n *Node) storeReport(ctx context.Context, r promotion.Report) error {
 	return n.storeEntry(ctx, entry, false)
 }
 
-func (n *Node) promotionReports(ctx context.Context, database string) []promotion.Report {
+func (n *Node) promotionReports(ctx context.Context, database string) []failover.Report {
 	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPromotion) }) // none while the node stops
-	return promotion.Reports(entries, database)
+	return failover.Reports(entries, database)
 }

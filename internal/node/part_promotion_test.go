@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // The voters form their group over gossip while a database has failover, and all nodes show a promotion.
@@ -21,7 +21,7 @@ func TestVotersFollowReloads(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	const failover = "failover: {}, "
+	const withFailover = "failover: {}, "
 	c := newTestCluster(t)
 	a, b := c["a1"], c["b1"]
 	a.edit("1: {site", "1: {roles: [dns, probe, plan], site", "\nservices:", `
@@ -41,7 +41,7 @@ services:`)
 		}
 	}
 
-	reload("rebuild:", failover+"rebuild:")
+	reload("rebuild:", withFailover+"rebuild:")
 	testkit.Until(t, "a claim of a1 reaches b1", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -51,7 +51,7 @@ services:`)
 	})
 
 	now := time.Now()
-	report := promotion.Report{ID: "1", Database: "orders", From: "city-a", To: "city-b", Cause: promotion.NoReply, Owner: "a1", Failed: now.Add(-3 * time.Second), Claimed: now, Opened: now}
+	report := failover.Report{ID: "1", Database: "orders", From: "city-a", To: "city-b", Cause: failover.NoReply, Owner: "a1", Failed: now.Add(-3 * time.Second), Claimed: now, Opened: now}
 	for _, owner := range []*rig{a, b} { // b1 finishes the work of a1, with its own times
 		if err := owner.node.promoted(t.Context(), report); err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ services:`)
 		}
 	}
 
-	reload(failover, "")
+	reload(withFailover, "")
 	for name, r := range c { // as in the runbook for a stolen node
 		testkit.Until(t, "the voter stops", func() bool {
 			voter, _ := r.node.promoter.running()
@@ -93,7 +93,7 @@ services:`)
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
-	reload("rebuild:", failover+"rebuild:")
+	reload("rebuild:", withFailover+"rebuild:")
 	testkit.Until(t, "a new group has forgotten the claim", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -84,7 +84,7 @@ func (s *state) chip(c dataCopy, m meterData) chipData {
 }
 
 // failoverMeter returns the primary of a database, and whether it would fail over now.
-func (s *state) failoverMeter(o promotion.Overview) meterData {
+func (s *state) failoverMeter(o failover.Overview) meterData {
 	m := meterData{Name: "failover", Error: o.Errors(), Note: o.PrimaryText(s.clock), Value: "automatic failover possible"}
 	if !o.Possible() {
 		m.Note += " " + o.FailoverText()
@@ -154,7 +154,7 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 			source: cmp.Or(primary, "no primary known"), text: "replica" + words.Prefix(" · ", string(m.Mode)),
 			err: cmp.Or(words.Clauses(": ", m.Stopped, m.StoppedError), m.Error),
 		}
-		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o promotion.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
+		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o failover.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
 			c.rpo, c.format = new(time.Duration(0)), lagOrNone
 			if d.CrashUnsafe != "" {
 				c.note = "Data loss: none" + policy.UnlessCrashed(d.CrashUnsafe) + "."

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe/link"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -33,7 +33,7 @@ func TestVerdictStatesTheDataLoss(t *testing.T) {
 	}{
 		"healthy": {func(*fixed) {}, "1.0s of shopdb at city-b, 30s of photos at nas-b"},
 		"pair in sync": {func(b *fixed) {
-			b.status.Failovers = []promotion.Overview{{Status: promotion.Status{Database: "shopdb", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}}
+			b.status.Failovers = []failover.Overview{{Status: failover.Status{Database: "shopdb", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}}
 		}, "none of shopdb at city-b, 30s of photos at nas-b"},
 		"source lost":  {func(b *fixed) { b.status.Summary.Sites[0].State = summary.Unreachable }, "changes of shopdb after 11:59:58 UTC, changes of photos after 11:59:30 UTC"},
 		"target lost":  {func(b *fixed) { b.status.Summary.Sites[1].State = summary.SiteLost }, "shopdb has no copy at a site in service, photos has no copy at a site in service"},

@@ -280,7 +280,7 @@ type orderData struct {
 // orderEnds are the ends of orders that the page can't end.
 var orderEnds = map[string]string{"site lost": "until it is readmitted", "failover": "until the next failover", "gate": "until it is changed"}
 
-type failover struct {
+type failoverOrder struct {
 	metro    policy.MetroID
 	services []string
 }
@@ -303,11 +303,11 @@ func (s *state) orders() any {
 			add("site lost", string(site.Site), string(site.Site), w.By(), w.Reason, time.Time{}, false)
 		}
 	}
-	failovers := map[policy.OrderOrigin]*failover{} // one order may fail many services over
+	failovers := map[policy.OrderOrigin]*failoverOrder{} // one order may fail many services over
 	for _, svc := range s.Decision.Services {
 		if w := svc.MovedBy; !w.Given.IsZero() {
 			if failovers[w] == nil {
-				failovers[w] = &failover{metro: svc.ActiveMetro}
+				failovers[w] = &failoverOrder{metro: svc.ActiveMetro}
 			}
 			failovers[w].services = append(failovers[w].services, string(svc.Service))
 		}

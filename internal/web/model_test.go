@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // wantInElement checks that an element of an operator's page contains all texts.
@@ -90,10 +90,10 @@ func TestLostSiteShowsItsOutage(t *testing.T) {
 
 func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
 	b := node(nil)
-	o := promotion.Overview{Status: promotion.Status{Database: "orders", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}
-	b.status.Failovers = []promotion.Overview{o}
+	o := failover.Overview{Status: failover.Status{Database: "orders", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}
+	b.status.Failovers = []failover.Overview{o}
 	wantInElement(t, b, "data", "primary at city-a.", ">automatic failover possible<")
-	b.status.Failovers[0].Obstacles = []promotion.Obstacle{{Reason: promotion.RunsAlone, Site: "city-a"}}
+	b.status.Failovers[0].Obstacles = []failover.Obstacle{{Reason: failover.RunsAlone, Site: "city-a"}}
 	wantInElement(t, b, "data", "city-a runs alone", ">no automatic failover<")
 }
 

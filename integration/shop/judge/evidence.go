@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 const (
@@ -69,7 +69,7 @@ func (v *verdict) judgeFence(r plan.Run, s plan.StepRecord) {
 func (r *Record) promotedBetween(site string, from, to time.Time) bool {
 	p := Period{from, to}
 	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool { return string(run.To) == site && p.contains(run.Promoting) }) ||
-		slices.ContainsFunc(r.promotions(), func(a promotion.Report) bool { return string(a.To) == site && p.overlaps(Period{a.Claimed, a.Opened}) })
+		slices.ContainsFunc(r.promotions(), func(a failover.Report) bool { return string(a.To) == site && p.overlaps(Period{a.Claimed, a.Opened}) })
 }
 
 // judgeWritable checks whether the server at a site accepted writes just after a step.

@@ -4,18 +4,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/promotion"
+	"github.com/scloudstack/pharos/database/failover"
 )
 
 // failoverTime is the time in which a replica must replace its failed primary, also on a busy machine.
 const failoverTime = 15 * time.Second
 
 // promotions returns the reports of all automatic promotions that a node has shown.
-func (r *Record) promotions() (all []promotion.Report) {
+func (r *Record) promotions() (all []failover.Report) {
 	for _, w := range r.Views {
 		for _, f := range w.Failovers {
 			for _, report := range f.Reports {
-				if !slices.ContainsFunc(all, func(known promotion.Report) bool { return known.Opened.Equal(report.Opened) }) {
+				if !slices.ContainsFunc(all, func(known failover.Report) bool { return known.Opened.Equal(report.Opened) }) {
 					all = append(all, report)
 				}
 			}
@@ -35,7 +35,7 @@ func (v *verdict) judgeFailovers() {
 }
 
 // judgePromotion checks "Data loss: none", and that the new primary was open at the reported time.
-func (v *verdict) judgePromotion(p promotion.Report) {
+func (v *verdict) judgePromotion(p failover.Report) {
 	v.applied[LossPromotion]++
 	rows := v.Rows[string(p.To)]
 	lacks := rows.lacking(p.Opened)

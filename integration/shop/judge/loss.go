@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -73,7 +73,7 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		}
 	}
 	// The dashboard then says that a failover would lose none of the database.
-	lossless := slices.ContainsFunc(w.Failovers, func(o promotion.Overview) bool { return o.Lossless(policy.SiteID(m.Site)) })
+	lossless := slices.ContainsFunc(w.Failovers, func(o failover.Overview) bool { return o.Lossless(policy.SiteID(m.Site)) })
 	if lossless && !v.disturbed(Period{w.Asked.Add(-detection), w.At.Add(2 * applyTime)}) {
 		check("would lose nothing in a failover", w.Asked, w.At.Add(applyTime))
 	}

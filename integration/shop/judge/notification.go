@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/promotion"
 )
 
 // judgeNotifications checks each alarm that the webhook received as new.
@@ -38,7 +38,7 @@ func (r *Record) graceOfNew(e alert.Event) time.Duration {
 	recovering := func(w View) bool {
 		return Period{e.At.Add(-detection), e.At}.contains(w.At) && (len(w.Runs) > 0 ||
 			slices.ContainsFunc(w.Databases, func(d lag.Status) bool { return !d.OK() }) ||
-			slices.ContainsFunc(w.Failovers, func(f promotion.Overview) bool { return !f.Possible() }))
+			slices.ContainsFunc(w.Failovers, func(f failover.Overview) bool { return !f.Possible() }))
 	}
 	if grace := Grace(e.Code); grace == LongestGrace || slices.ContainsFunc(r.Views, recovering) {
 		return grace

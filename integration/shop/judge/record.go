@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/internal/alert"
 	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/promotion"
 	"github.com/scloudstack/pharos/replication"
 )
 
@@ -145,7 +145,7 @@ type View struct {
 	Asked, At time.Time // of the request and of the last response
 	Summary   summary.Summary
 	Databases []lag.Status
-	Failovers []promotion.Overview
+	Failovers []failover.Overview
 	Datasets  []replication.Status
 	Runs      []plan.Run // that have not ended
 	Answer    string     // the site in the node's DNS answer; "" if there is none
