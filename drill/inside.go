@@ -11,7 +11,7 @@ import (
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/drill/sandbox"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -45,7 +45,7 @@ func (s server) engine() database.Engine {
 }
 
 func replay(ctx context.Context, s server) (warnings []string, err error) {
-	var p transfer.Progress
+	var p meter.Progress
 	err = whileProgressing(ctx, &p, s.Timeout, func(ctx context.Context) (err error) {
 		warnings, err = dblog.Replay(ctx, s.engine(), s.Dir, dblog.ReplayOptions{Progress: func(bytes int) { p.Done(0, int64(bytes)) }})
 		return err

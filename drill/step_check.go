@@ -17,7 +17,7 @@ import (
 	"github.com/scloudstack/pharos/drill/sandbox"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -27,7 +27,7 @@ type restore struct {
 	choice   replication.Choice
 	database *Database      // nil for files
 	address  netip.AddrPort // of the database
-	progress transfer.Progress
+	progress meter.Progress
 	guest    *guest // nil unless it is a virtual machine
 }
 

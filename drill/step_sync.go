@@ -16,8 +16,8 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -123,7 +123,7 @@ func (x *execution) fetch(ctx context.Context, r *restore) (got replication.Prep
 }
 
 // whileProgressing calls work, and ends its context if p stays the same for a time.
-func whileProgressing(ctx context.Context, p *transfer.Progress, limit time.Duration, work func(context.Context) error) error {
+func whileProgressing(ctx context.Context, p *meter.Progress, limit time.Duration, work func(context.Context) error) error {
 	ctx, cancel := supervise.WithStallLimit(ctx, limit)
 	var watching supervise.WaitGroup
 	defer watching.Wait()
@@ -180,7 +180,7 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 	defer func(began time.Time) { x.uncounted += time.Since(began) }(time.Now())
 	for _, name := range x.plan.Copies {
 		var read objects.ReadResult
-		progress := &transfer.Progress{Started: time.Now()}
+		progress := &meter.Progress{Started: time.Now()}
 		d, err := x.cluster.Dataset(name)
 		if err == nil {
 			err = x.showing(ctx, func() error {

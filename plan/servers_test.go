@@ -10,7 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // write sends a transaction of a client to each server that accepts it.
@@ -113,7 +113,7 @@ func (w *world) copies() []replication.Status {
 		}
 	}
 	if w.vault != nil && !past(w.vault.slowUntil) {
-		list = append(list, replication.Status{Dataset: "uploads", Target: "vault", State: replication.State{Amount: transfer.Amount{DoneBytes: int64(time.Since(w.began))}}})
+		list = append(list, replication.Status{Dataset: "uploads", Target: "vault", State: replication.State{Amount: meter.Amount{DoneBytes: int64(time.Since(w.began))}}})
 	}
 	return list
 }

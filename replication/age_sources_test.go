@@ -20,8 +20,8 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -85,7 +85,7 @@ type agedFiles struct {
 
 const agedFileSize = 10_000
 
-func (s agedFiles) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (s agedFiles) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	return s.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, s)
 }
 
@@ -106,7 +106,7 @@ func (s agedFiles) backup(ctx context.Context, r *pointRun) (backup.Point, error
 func (s agedFiles) checkRestore(ctx context.Context, stored storedPoints, p backup.Point) error {
 	to := s.Source.Dir + ".restored"
 	defer func() { _ = os.RemoveAll(to) }()
-	if _, err := stored.Restore(ctx, p, backup.RestoreOptions{To: to}, new(transfer.Progress)); err != nil {
+	if _, err := stored.Restore(ctx, p, backup.RestoreOptions{To: to}, new(meter.Progress)); err != nil {
 		return err
 	}
 	var all []byte
@@ -125,7 +125,7 @@ type agedMachine struct {
 	dirty [][2]int64
 }
 
-func (s *agedMachine) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (s *agedMachine) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	return s.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, s)
 }
 
@@ -234,7 +234,7 @@ func (s agedDatabase) addPiece(ctx context.Context, log dblog.Log, n int) error 
 	return log.Add(ctx, piece, data)
 }
 
-func (s agedDatabase) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (s agedDatabase) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	return s.makeBase(ctx, &pointRun{request: r, job: j, progress: p}, s)
 }
 

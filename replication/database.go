@@ -12,8 +12,8 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -162,7 +162,7 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 }
 
 // run makes a base backup. The log determines the time to which the copy is complete.
-func (m databaseMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (m databaseMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	return m.makeBase(ctx, &pointRun{request: r, job: j, progress: p}, m)
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -104,7 +104,7 @@ type DamagedBaseError struct {
 // Unwrap returns the damage.
 func (e *DamagedBaseError) Unwrap() error { return e.error }
 
-func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
+func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error) {
 	invalid := r.checkPath()
 	if m.db.Engine.RestoresToServer && r.DSNFile != "" {
 		invalid = rejectIf(r.To != "", ErrTwoDestinations)
@@ -197,13 +197,13 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []backup.Point, rang
 }
 
 // restoreBase restores base backup i and the log after it. It completes r.
-func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *transfer.Progress) (done dblog.Replayed, err error) {
+func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i int, r dblog.Restore, p *meter.Progress) (done dblog.Replayed, err error) {
 	server, err := dblog.New(m.db.Engine, dblog.Options{Log: logAt(stored.Options())})
 	if err != nil {
 		return done, err
 	}
 	base := stored.list[i]
-	basePhase, logPhase := &transfer.Phase{Time: base.ShownTime()}, &transfer.Phase{Log: true, Time: r.At}
+	basePhase, logPhase := &meter.Phase{Time: base.ShownTime()}, &meter.Phase{Log: true, Time: r.At}
 	basePhase.Bytes.Store(base.Size)
 	p.ContinueWith(basePhase)
 	content, end := stored.readBase(ctx, base, &basePhase.Progress, func() { basePhase.ContinueWith(logPhase) })
@@ -222,7 +222,7 @@ func (m databaseMethod) restoreBase(ctx context.Context, stored storedPoints, i 
 
 // readBase returns the content of a base backup, and calls copied after its last byte. The caller must call end, which returns
 // the damage that has made a reader fail, or nil.
-func (s storedPoints) readBase(ctx context.Context, base backup.Point, p *transfer.Progress, copied func()) (_ io.Reader, end func() error) {
+func (s storedPoints) readBase(ctx context.Context, base backup.Point, p *meter.Progress, copied func()) (_ io.Reader, end func() error) {
 	content, w := io.Pipe()
 	var damage error
 	stop := start(ctx, func(ctx context.Context) {
@@ -234,7 +234,7 @@ func (s storedPoints) readBase(ctx context.Context, base backup.Point, p *transf
 		}
 		w.CloseWithError(err)
 	})
-	return transfer.NewLimiter(0).Reader(ctx, content, &p.DoneBytes), func() error {
+	return meter.NewLimiter(0).Reader(ctx, content, &p.DoneBytes), func() error {
 		_ = content.Close()
 		stop()
 		return damage

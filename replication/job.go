@@ -13,8 +13,8 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -27,7 +27,7 @@ type job struct {
 	method  method   // of the dataset; a simulation replaces its source
 	target  Location // its store has the lease
 	log     *slog.Logger
-	limiter *transfer.Limiter
+	limiter *meter.Limiter
 	clock   backup.Clock
 	meter   store.Meter
 	held    *holds   // nil if it does not run on this node
@@ -66,7 +66,7 @@ type job struct {
 // activeRun is the current run of a job.
 type activeRun struct {
 	full     bool
-	progress *transfer.Progress
+	progress *meter.Progress
 	cancel   func()
 }
 
@@ -80,7 +80,7 @@ const (
 func newJob(cfg Config, d Dataset, target Location, log *slog.Logger) *job {
 	return &job{
 		cfg: cfg, dataset: d, method: d.method(), target: target, log: log.With("dataset", d.Name, "target", target.Name),
-		limiter: transfer.NewLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
+		limiter: meter.NewLimiter(d.Bandwidth), changed: make(chan struct{}, 1), announced: make(chan struct{}, 1),
 		listing: make(chan struct{}, 1), state: State{Condition: Waiting, Begun: time.Now()},
 	}
 }
@@ -455,7 +455,7 @@ func (j *job) once(ctx context.Context, r request) error {
 	start := time.Now()
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
-	progress := &transfer.Progress{Started: start}
+	progress := &meter.Progress{Started: start}
 	j.report(func(s *State) {
 		j.active = &activeRun{r.full, progress, cancel}
 		j.setStart(s, r, start)

@@ -15,8 +15,8 @@ import (
 
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -62,7 +62,7 @@ func TestLocksAreExtended(t *testing.T) {
 		t.Errorf("%d versions were deleted and %d not, expected both", deleted, refused)
 	}
 	to := t.TempDir()
-	_, err = d.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
+	_, err = d.Restore(t.Context(), RestoreRequest{To: to}, &meter.Progress{})
 	want, _ := os.ReadFile(filepath.Join(source, "image"))
 	if got, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(got) != string(want) {
 		t.Errorf("restored %q, %v", got, err)

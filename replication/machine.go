@@ -13,7 +13,7 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -68,7 +68,7 @@ func (m machineMethod) own(ctx context.Context, j *job, home target) bool {
 	return m.pointMethod.own(ctx, j, home)
 }
 
-func (m machineMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (m machineMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	var err error
 	if m.pointMethod, err = m.atSource(ctx, j, r); err != nil {
 		return result{err: err, update: func(*State) {}}

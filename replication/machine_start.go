@@ -17,7 +17,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/probe"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -62,7 +62,7 @@ type Cloned struct {
 
 // Clone defines a machine.Clone of the last recovery point until a time, on the hypervisor of this node. It uses the place of
 // this node, or else the pool default.
-func (c Config) Clone(ctx context.Context, d Dataset, name string, at time.Time, p *transfer.Progress) (Cloned, error) {
+func (c Config) Clone(ctx context.Context, d Dataset, name string, at time.Time, p *meter.Progress) (Cloned, error) {
 	m := d.Machine()
 	if m == nil {
 		return Cloned{}, fmt.Errorf("dataset %s is not a machine", d.Name)

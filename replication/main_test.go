@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -30,7 +30,7 @@ func pass(t *testing.T, source, target objects.Place) {
 	_, err := objects.NewPass(objects.Options{
 		Dataset: "photos", From: source, To: target, Features: store.Features{PlainETags: true},
 		Trash: time.Hour, Confirm: func(context.Context) error { return nil },
-		SpoolDir: t.TempDir(), Limiter: transfer.NewLimiter(0), Progress: &transfer.Progress{Started: time.Now()},
+		SpoolDir: t.TempDir(), Limiter: meter.NewLimiter(0), Progress: &meter.Progress{Started: time.Now()},
 	}).Run(t.Context())
 	if err != nil {
 		t.Fatal(err)

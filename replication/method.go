@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // method is the part of a job that differs between the kinds of datasets. The job keeps the lease, the schedule and the
@@ -20,13 +20,13 @@ type method interface {
 	// due returns the time of the next run after some failures in a row, and whether it is a full run.
 	due(s State, failures int) (at time.Time, full bool)
 	// run copies the dataset once. It starts at p.Started.
-	run(ctx context.Context, j *job, r request, p *transfer.Progress) result
+	run(ctx context.Context, j *job, r request, p *meter.Progress) result
 	// points returns the method that opens the recovery points, or ErrNoPoints.
 	points() (pointMethod, error)
 	// restorable, list and restore implement the exported methods of Dataset.
 	restorable(ctx context.Context, from string, skipDamaged func(error)) (Restorable, error)
 	list(ctx context.Context, r RestoreRequest, depth int, found func(backup.Entry)) error
-	restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error)
+	restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error)
 }
 
 // method returns the method for the kind of the dataset. It is the only list of the kinds.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -31,7 +31,7 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 	})
 }
 
-func (m objectMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (m objectMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	o := m.options(j, r, p)
 	pass, err := j.openPass(ctx, r, &o)
 	if err != nil {
@@ -70,7 +70,7 @@ func (j *job) logSpecial(before, now *objects.Kept) {
 var mostCompared = objects.MostWaiting / 2
 
 // options returns the options of a run, except for those about its stores.
-func (m objectMethod) options(j *job, r request, p *transfer.Progress) objects.Options {
+func (m objectMethod) options(j *job, r request, p *meter.Progress) objects.Options {
 	o := objects.Options{
 		Dataset: m.Name, Deletes: m.Deletes, MaxChange: m.MaxChange, Trash: m.Trash, Accept: r.accept, Discard: r.discard,
 		Since: r.direction.Since, Diverged: r.direction.Diverged, Full: r.full, Remainder: r.remainder,

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -53,7 +53,7 @@ func (m pointMethod) due(s State, failures int) (time.Time, bool) {
 	return at, full && (s.Remainder == nil || s.Condition == InSync)
 }
 
-func (m pointMethod) run(ctx context.Context, j *job, r request, p *transfer.Progress) result {
+func (m pointMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	m, err := m.atSource(ctx, j, r)
 	if err != nil {
 		return result{err: err, update: func(*State) {}}
@@ -74,7 +74,7 @@ func (m pointMethod) makeDatedPoint(ctx context.Context, r *pointRun, source poi
 type pointRun struct {
 	request
 	job      *job
-	progress *transfer.Progress
+	progress *meter.Progress
 	points   *backup.Repository // nil until it is open
 	oldest   time.Time          // the start of the oldest base backup of a database, after expire
 	damaged  bool               // its verification has found damage that no operator has accepted
@@ -322,7 +322,7 @@ type RestoredFiles struct {
 	Machine *backup.MachineNote `json:"machine,omitempty"`
 }
 
-func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
+func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error) {
 	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkPath()); err != nil {
 		return Restored{}, err
 	}
@@ -399,7 +399,7 @@ func (m pointMethod) noPointBefore(limit time.Time) error {
 // limitedStore limits the bandwidth of a store.
 type limitedStore struct {
 	store.Store
-	limiter *transfer.Limiter
+	limiter *meter.Limiter
 }
 
 func (s limitedStore) Put(ctx context.Context, w store.Write) (store.Object, error) {

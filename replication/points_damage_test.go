@@ -12,7 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 func (b *guardBench) verify() (Status, bool, []policy.AlarmStatus) {
@@ -103,7 +103,7 @@ func TestTriedDamageIsAvoided(t *testing.T) {
 
 func TestTimeInTheFutureIsAnError(t *testing.T) {
 	b := newGuardBench(t)
-	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir(), At: time.Now().Add(time.Hour)}, &transfer.Progress{})
+	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir(), At: time.Now().Add(time.Hour)}, &meter.Progress{})
 	if err == nil || !strings.Contains(err.Error(), "UTC now, and this host has the zone") {
 		t.Errorf("found %v, expected the present time and the zone", err)
 	}

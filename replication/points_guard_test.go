@@ -14,7 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -90,7 +90,7 @@ func TestDamagedSourceDisplacesNothing(t *testing.T) {
 	b.owner, b.stop = b.node(t, "b")
 	b.run(false, Suspect, policy.AlarmPointSuspect)
 	to := t.TempDir()
-	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: to, At: good}, &transfer.Progress{})
+	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: to, At: good}, &meter.Progress{})
 	if content, _ := os.ReadFile(filepath.Join(to, "7")); err != nil || string(content) != "good7" {
 		t.Errorf("restored %q, %v", content, err)
 	}
@@ -124,7 +124,7 @@ func TestLostRepositoryWaitsForAccept(t *testing.T) {
 		t.Errorf("found %v, expected no new repository", err)
 	}
 	b.run(true, InSync, "")
-	if result, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &transfer.Progress{}); err != nil || result.Files.Files != 21 {
+	if result, err := b.dataset.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &meter.Progress{}); err != nil || result.Files.Files != 21 {
 		t.Errorf("restored %+v, %v", result.Files, err)
 	}
 }
@@ -161,7 +161,7 @@ func TestRestoreUsesThePointThatWasMadeLast(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := t.TempDir()
-		_, err := r.dataset.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
+		_, err := r.dataset.Restore(t.Context(), RestoreRequest{To: to}, &meter.Progress{})
 		if got, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(got) != want {
 			t.Errorf("restored %q, %v, expected %q", got, err, want)
 		}

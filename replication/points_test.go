@@ -19,8 +19,8 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -29,7 +29,7 @@ import (
 type pointRig struct {
 	*job
 	request
-	progress *transfer.Progress
+	progress *meter.Progress
 }
 
 func (r *pointRig) do(ctx context.Context) error {
@@ -56,7 +56,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 	to := objects.Place{Store: storetest.OpenDir(t, t.TempDir()), Prefix: "vms/"}
 	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
 	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
-	return &pointRig{j, request{home: target{Place: to}}, &transfer.Progress{Started: time.Now()}}, source
+	return &pointRig{j, request{home: target{Place: to}}, &meter.Progress{Started: time.Now()}}, source
 }
 
 // points returns the number of recovery points at the target.
@@ -190,12 +190,12 @@ func TestRestorePoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := t.TempDir()
-	result, err := d.Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
+	result, err := d.Restore(t.Context(), RestoreRequest{To: to}, &meter.Progress{})
 	if content, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || result.Files.Files != 1 || string(content) != "content" {
 		t.Errorf("restored %q, %v", content, err)
 	}
 	d.Targets[0].Prefix, d.Points.Database = "", &Database{Engine: database.Engine{Name: "mysql"}}
-	if _, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &transfer.Progress{}); !errors.Is(err, database.ErrUnknownEngine) {
+	if _, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &meter.Progress{}); !errors.Is(err, database.ErrUnknownEngine) {
 		t.Errorf("found %v, want %v", err, database.ErrUnknownEngine)
 	}
 }

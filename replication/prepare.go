@@ -12,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
@@ -41,7 +41,7 @@ func (p *Prepared) warn(text string) {
 // file makes dir that file. Damage and a log that ends early are errors.
 //
 // dir must be missing, or come from a call with the same choice. Files then continue, and a database starts again.
-func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
+func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
 	d = d.AsOf(c.AsOf)
 	result, err := d.fetch(ctx, c, dir, p)
 	return result, d.explain(ctx, c.Store, err)
@@ -96,7 +96,7 @@ func (d Dataset) NotRestored() []string {
 	return words.Each(slices.Concat(d.Exclude, cmp.Or(d.PlacesCopy(), new(Dataset)).Exclude), exclude.Pattern.String)
 }
 
-func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
+func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
 	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
 		return Prepared{}, err
@@ -113,7 +113,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *transfer.Pr
 }
 
 // Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
-func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
+func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
 	result, err := d.Fetch(ctx, c, dir, p)
 	if err != nil || !d.traits().hasLog {
 		return result, err
@@ -148,7 +148,7 @@ func (d Dataset) replacedBy(dir string) string {
 	return ""
 }
 
-func fetchFiles(ctx context.Context, stored storedPoints, point backup.Point, o backup.RestoreOptions, p *transfer.Progress) (Prepared, error) {
+func fetchFiles(ctx context.Context, stored storedPoints, point backup.Point, o backup.RestoreOptions, p *meter.Progress) (Prepared, error) {
 	files, err := stored.Restore(ctx, point, o, p)
 	if err != nil {
 		return Prepared{}, err
@@ -184,7 +184,7 @@ func (m databaseMethod) chosenLog(ctx context.Context, stored storedPoints, i in
 	return state, nil
 }
 
-func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, i int, c Choice, dir string, p *transfer.Progress) (Prepared, error) {
+func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, i int, c Choice, dir string, p *meter.Progress) (Prepared, error) {
 	state, err := m.chosenLog(ctx, stored, i, c)
 	if err != nil {
 		return Prepared{}, err

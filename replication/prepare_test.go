@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // TestPrepareFiles has a second store that is missing, repeats the preparation, and then loses the stored blocks.
@@ -37,7 +37,7 @@ func TestPrepareFiles(t *testing.T) {
 		t.Errorf("found the warning %q, want the store that can't be read", c.Warning)
 	}
 	for range 2 {
-		done, err := d.Prepare(t.Context(), c, dir, &transfer.Progress{})
+		done, err := d.Prepare(t.Context(), c, dir, &meter.Progress{})
 		text, _ := os.ReadFile(filepath.Join(dir, "image"))
 		if err != nil || string(text) != "content" || done.Files != 1 || len(done.Warnings) > 0 {
 			t.Fatalf("found %q, %+v, %v", text, done, err)
@@ -50,7 +50,7 @@ func TestPrepareFiles(t *testing.T) {
 	for _, pack := range packs {
 		err = errors.Join(err, os.RemoveAll(pack))
 	}
-	if _, got := d.Prepare(t.Context(), c, dir, &transfer.Progress{}); err != nil || !errors.Is(got, backup.ErrDamaged) {
+	if _, got := d.Prepare(t.Context(), c, dir, &meter.Progress{}); err != nil || !errors.Is(got, backup.ErrDamaged) {
 		t.Errorf("without %d packs (%v): found %v, expected damage", len(packs), err, got)
 	}
 }

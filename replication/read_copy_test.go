@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store/storetest"
 )
 
@@ -16,7 +16,7 @@ func TestReadCopyFindsUselessCopies(t *testing.T) {
 	d := Dataset{Name: "photos", Targets: []Location{{Name: "far", Settings: Settings{Site: "remote", Dir: dir}}}}
 	expect := func(want string) {
 		t.Helper()
-		read, err := d.ReadCopy(t.Context(), "remote", t.TempDir()+"/photos", 0, &transfer.Progress{})
+		read, err := d.ReadCopy(t.Context(), "remote", t.TempDir()+"/photos", 0, &meter.Progress{})
 		if got := fmt.Sprint(cmp.Or[any](err, fmt.Sprint(read.Unverified, " unverified: ", read.Reason))); !strings.Contains(got, want) {
 			t.Errorf("found %q, expected %q", got, want)
 		}

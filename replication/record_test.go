@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -260,7 +260,7 @@ func TestFailoverAfterLossOfSigner(t *testing.T) {
 		s.restart("b", false, func() { s.cfg.Signers = signers("b") })
 		s.expectBlocked(`no key with which "a"`)
 		d, _ := s.cfg.Find("photos")
-		if done, err := d.Restore(s.t.Context(), RestoreRequest{To: s.t.TempDir()}, &transfer.Progress{}); err != nil || done.Objects.Copied != 1 {
+		if done, err := d.Restore(s.t.Context(), RestoreRequest{To: s.t.TempDir()}, &meter.Progress{}); err != nil || done.Objects.Copied != 1 {
 			s.t.Errorf("restore: %+v, %v", done, err)
 		}
 		if now, err := s.r.Direction(s.t.Context(), "photos"); err != nil || now.Source != "here" {

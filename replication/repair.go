@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -24,7 +24,7 @@ type Repaired struct {
 // Repair undoes the changes that others have made to the recovery points in a store after a time. The objects that Pharos
 // has written since then stay, or return too. It destroys no version, so it can be repeated after an interruption.
 // If there are earlier changes, it changes nothing and returns them as a *Hidden.
-func (d Dataset) Repair(ctx context.Context, from string, asOf time.Time, p *transfer.Progress) (Repaired, error) {
+func (d Dataset) Repair(ctx context.Context, from string, asOf time.Time, p *meter.Progress) (Repaired, error) {
 	target, err := d.Target(from)
 	if err != nil {
 		return Repaired{}, err
@@ -64,7 +64,7 @@ func (d Dataset) Repair(ctx context.Context, from string, asOf time.Time, p *tra
 }
 
 // undo makes the good versions current, and gives added objects a delete marker.
-func (i inspection) undo(ctx context.Context, all []backup.Tampering, result *Repaired, p *transfer.Progress) error {
+func (i inspection) undo(ctx context.Context, all []backup.Tampering, result *Repaired, p *meter.Progress) error {
 	const parallel = 16
 	pool, ctx := supervise.WithContext(ctx)
 	pool.SetLimit(parallel)

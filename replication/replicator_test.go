@@ -15,8 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -367,10 +367,10 @@ func TestEndangered(t *testing.T) {
 	}{
 		"the next run ends in time":         {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 14 * time.Minute}, false},
 		"the next run ends too late":        {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 16 * time.Minute}, true},
-		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: transfer.Amount{Left: 9 * time.Minute}}, false},
-		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: transfer.Amount{Left: 11 * time.Minute}}, true},
+		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: meter.Amount{Left: 9 * time.Minute}}, false},
+		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: meter.Amount{Left: 11 * time.Minute}}, true},
 		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * time.Minute}, true},
-		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: transfer.Amount{Left: 11 * time.Minute}}, false},
+		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: meter.Amount{Left: 11 * time.Minute}}, false},
 		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * time.Minute}, false},
 		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, LogState: LogState{Base: at(-60)}, Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},

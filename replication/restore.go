@@ -10,8 +10,8 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 )
 
 // RestoreRequest describes a restore. Only the destination is required.
@@ -64,7 +64,7 @@ type Restored struct {
 
 // Restore copies the dataset back from one of its copies. It needs no running node and no lease. Conflicts and damaged
 // files are no errors: the result lists them. The restore of a database has phases: see Progress.Next.
-func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
+func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error) {
 	result, err := d.method().restore(ctx, r, p)
 	if err != nil || d.Points == nil {
 		return result, d.explain(ctx, r.From, err)

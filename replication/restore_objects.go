@@ -9,13 +9,13 @@ import (
 	"strings"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
 
-func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *transfer.Progress) (Restored, error) {
+func (m objectMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error) {
 	if err := cmp.Or(rejectIf(!r.Base.IsZero(), ErrNoDatabase), r.checkTo(), rejectIf(!r.At.IsZero(), ErrNoPoints)); err != nil {
 		return Restored{}, err
 	}
@@ -115,7 +115,7 @@ func folderIn(root, path string) (folder string, inside bool) {
 }
 
 // ReadCopy reads and verifies all objects of the store at a site: see objects.Read.
-func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *transfer.Progress) (objects.ReadResult, error) {
+func (d Dataset) ReadCopy(ctx context.Context, site, dir string, room int64, p *meter.Progress) (objects.ReadResult, error) {
 	from, err := d.openCopy(ctx, d.StoreAt(site))
 	if err != nil {
 		return objects.ReadResult{}, err

@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -32,7 +32,7 @@ func TestCopiesKeepTheirModes(t *testing.T) {
 		restored := filepath.Join(t.TempDir(), "new")
 		to, err := Dataset{}.openDestination(nil, restored)
 		if err == nil {
-			_, err = objects.Restore(t.Context(), target, to, "", false, &transfer.Progress{})
+			_, err = objects.Restore(t.Context(), target, to, "", false, &meter.Progress{})
 		}
 		if diff := cmp.Diff(want, storetest.ModesIn(t, restored)); diff != "" || err != nil {
 			t.Errorf("restore from the %s: %v (-want +got):\n%s", name, err, diff)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // A request that does not fit the dataset is rejected before a store is opened.
@@ -34,7 +34,7 @@ func TestRestoreRejectsRequests(t *testing.T) {
 		"a dump to both":               {of(database.MariaDB), RestoreRequest{To: "x", DSNFile: "x"}, ErrTwoDestinations},
 	} {
 		c.request.Stores = map[string]Settings{"vault": {}}
-		if _, err := c.dataset.Restore(t.Context(), c.request, &transfer.Progress{}); !errors.Is(err, c.want) {
+		if _, err := c.dataset.Restore(t.Context(), c.request, &meter.Progress{}); !errors.Is(err, c.want) {
 			t.Errorf("%s: found %v, want %v", name, err, c.want)
 		}
 	}

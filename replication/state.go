@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup/dblog"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -57,12 +57,12 @@ type State struct {
 	// complete run.
 	CompleteTo time.Time `json:"complete_to,omitzero"`
 	// Begun is the time since which the first complete run is due. It is zero after that run.
-	Begun           time.Time     `json:"begun,omitzero"`
-	transfer.Amount               // of the current run
-	Troubled        time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
-	Next            time.Time     `json:"next,omitzero"`           // run
-	Started         time.Time     `json:"started,omitzero"`
-	Took            time.Duration `json:"took_ns,omitempty"` // the last complete incremental run, except for the first
+	Begun        time.Time     `json:"begun,omitzero"`
+	meter.Amount               // of the current run
+	Troubled     time.Time     `json:"troubled_since,omitzero"` // start of the first of several runs that were not complete
+	Next         time.Time     `json:"next,omitzero"`           // run
+	Started      time.Time     `json:"started,omitzero"`
+	Took         time.Duration `json:"took_ns,omitempty"` // the last complete incremental run, except for the first
 	// Full is the start of the last full run that reached the end of the dataset. Before that, it is the start of the
 	// first run, from which the schedule of full runs counts.
 	Full time.Time `json:"full,omitzero"`

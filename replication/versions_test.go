@@ -14,8 +14,8 @@ import (
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -55,7 +55,7 @@ func (r *attackRig) store(content string) []string {
 func (r *attackRig) expect(asOf time.Time, want string) {
 	r.T.Helper()
 	to := r.T.TempDir()
-	result, err := r.dataset.AsOf(asOf).Restore(r.T.Context(), RestoreRequest{To: to}, &transfer.Progress{})
+	result, err := r.dataset.AsOf(asOf).Restore(r.T.Context(), RestoreRequest{To: to}, &meter.Progress{})
 	if got, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(got) != want || result.Hidden != nil {
 		r.T.Fatalf("restored %q as of %s, expected %q: %v, %v", got, asOf, want, err, result.Hidden)
 	}
@@ -97,7 +97,7 @@ func (r *attackRig) expectBlocked() {
 
 func (r *attackRig) repair(asOf time.Time) Repaired {
 	r.T.Helper()
-	result, err := r.dataset.Repair(r.T.Context(), "", asOf, &transfer.Progress{})
+	result, err := r.dataset.Repair(r.T.Context(), "", asOf, &meter.Progress{})
 	if err != nil {
 		r.T.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestSlowAttack(t *testing.T) {
 	r.expect(hidden.AsOf(), "first")
 
 	before := r.Keys("")
-	if _, err := r.dataset.Repair(t.Context(), "", later, &transfer.Progress{}); !errors.As(err, new(*Hidden)) || !slices.Equal(before, r.Keys("")) {
+	if _, err := r.dataset.Repair(t.Context(), "", later, &meter.Progress{}); !errors.As(err, new(*Hidden)) || !slices.Equal(before, r.Keys("")) {
 		t.Fatalf("found %v, expected that the time is refused", err)
 	}
 	i, err := r.dataset.inspection(r.target)
@@ -176,7 +176,7 @@ func TestSlowAttack(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, data, err := i.find(t.Context())
-	if err := errors.Join(err, i.undo(t.Context(), data[:1], &Repaired{}, &transfer.Progress{})); err != nil {
+	if err := errors.Join(err, i.undo(t.Context(), data[:1], &Repaired{}, &meter.Progress{})); err != nil {
 		t.Fatal(err)
 	}
 	r.expectBlocked()
@@ -214,7 +214,7 @@ func TestObjectsAsOf(t *testing.T) {
 	asOf := storetest.EndSecond()
 	storetest.Attacker{T: t, Client: server.Client(t), Bucket: settings.Bucket}.Write("photos/a", "photos/b")
 	to := t.TempDir()
-	result, err := d.AsOf(asOf).Restore(t.Context(), RestoreRequest{To: to}, &transfer.Progress{})
+	result, err := d.AsOf(asOf).Restore(t.Context(), RestoreRequest{To: to}, &meter.Progress{})
 	if got, _ := os.ReadFile(filepath.Join(to, "a")); err != nil || string(got) != "photo" || result.Objects.Objects != 1 {
 		t.Errorf("restored %q, %+v: %v", got, result.Objects, err)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // progressBar shows the progress of copying on the error output: a bar on a terminal, else a line every 10 seconds.
@@ -25,7 +25,7 @@ func (a *app) progressBar() *progressBar {
 	return &progressBar{w: a.err, terminal: a.isTerminal(a.err), width: a.errPage().width, last: time.Now()}
 }
 
-func (b *progressBar) draw(a transfer.Amount, now time.Time) {
+func (b *progressBar) draw(a meter.Amount, now time.Time) {
 	b.drawText(a.Share(), progressText(a), now)
 }
 
@@ -52,7 +52,7 @@ func (b *progressBar) end() {
 	}
 }
 
-func progressText(a transfer.Amount) string {
+func progressText(a meter.Amount) string {
 	if a.Objects+a.DoneObjects == 0 {
 		return "comparing"
 	} else if a.Objects > 0 && a.Unbounded() {
@@ -66,8 +66,8 @@ func progressText(a transfer.Amount) string {
 // restoreBar shows the progress of a restore.
 type restoreBar struct {
 	*progressBar
-	progress *transfer.Progress // of the current phase, if there is a phase
-	phase    *transfer.Phase    // nil unless a database is restored
+	progress *meter.Progress // of the current phase, if there is a phase
+	phase    *meter.Phase    // nil unless a database is restored
 }
 
 func (b *restoreBar) draw(now time.Time) {
@@ -102,7 +102,7 @@ func (b *restoreBar) keep(now time.Time) {
 	}
 }
 
-func phaseText(p *transfer.Phase, now time.Time) string {
+func phaseText(p *meter.Phase, now time.Time) string {
 	text := "base backup " + backup.FormatTime(p.Time)
 	if p.Log && p.Time.IsZero() {
 		text = "log"

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 func TestProgressBar(t *testing.T) {
-	a := transfer.Amount{Objects: 1000, Bytes: 3e9, DoneObjects: 1000, DoneBytes: 3e9, Rate: 45e6, Left: 67 * time.Second}
+	a := meter.Amount{Objects: 1000, Bytes: 3e9, DoneObjects: 1000, DoneBytes: 3e9, Rate: 45e6, Left: 67 * time.Second}
 	const text = "50%  1,000 of 2,000 objects, 3 GB of 6 GB, 45 MB/s, 1m7s left"
 	for terminal, want := range map[bool]string{
 		true:  "\r\x1b[K[" + strings.Repeat("#", 12) + strings.Repeat(".", 12) + "] " + text,
@@ -33,8 +33,8 @@ func TestProgressBar(t *testing.T) {
 // TestDatabaseProgress restores a base backup of 6 GB and then its log.
 func TestDatabaseProgress(t *testing.T) {
 	var out strings.Builder
-	b := &restoreBar{progressBar: &progressBar{w: &out, terminal: true}, progress: &transfer.Progress{}}
-	first, second := &transfer.Phase{Time: noon}, &transfer.Phase{Log: true, Time: noon.Add(time.Hour)}
+	b := &restoreBar{progressBar: &progressBar{w: &out, terminal: true}, progress: &meter.Progress{}}
+	first, second := &meter.Phase{Time: noon}, &meter.Phase{Log: true, Time: noon.Add(time.Hour)}
 	first.Started, second.Started = noon, noon.Add(2*time.Minute)
 	first.Bytes.Store(6e9)
 	expect := func(want string) {

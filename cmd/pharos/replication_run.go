@@ -11,7 +11,7 @@ import (
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -78,7 +78,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 			return fmt.Errorf("found %d of the %d ordered copies of %s: the configuration has changed. See pharos replication status %[3]s", len(all), len(runs), name)
 		}
 		running := false
-		var total transfer.Amount
+		var total meter.Amount
 		for _, s := range all {
 			if !runs[s.Lease].over(s, time.Now()) {
 				running = true

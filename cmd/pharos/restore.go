@@ -18,8 +18,8 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
-	"github.com/scloudstack/pharos/replication/transfer"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -184,7 +184,7 @@ func (a *app) clone(ctx context.Context, cfg replication.Config, d replication.D
 
 // startRestoreBar draws a bar until stop is called.
 func (a *app) startRestoreBar(ctx context.Context) (_ *restoreBar, stop func()) {
-	bar := &restoreBar{progressBar: a.progressBar(), progress: &transfer.Progress{Started: time.Now()}}
+	bar := &restoreBar{progressBar: a.progressBar(), progress: &meter.Progress{Started: time.Now()}}
 	drawing, cancel := context.WithCancel(ctx)
 	var drawn sync.WaitGroup
 	drawn.Go(func() {

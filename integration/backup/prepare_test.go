@@ -26,7 +26,7 @@ import (
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // preparation stores a server with a replicator in this process, and prepares its data beside another server's directory.
@@ -94,8 +94,8 @@ func (p *preparation) install(c replication.Choice) replication.Prepared {
 	t := p.t
 	t.Helper()
 	data := p.target.dir + "/data"
-	dir, progress := data+".restore-"+strings.Repeat("x", 100), &transfer.Progress{}
-	if _, err := p.dataset.Fetch(t.Context(), c, dir, &transfer.Progress{}); err != nil { // like a node that is killed
+	dir, progress := data+".restore-"+strings.Repeat("x", 100), &meter.Progress{}
+	if _, err := p.dataset.Fetch(t.Context(), c, dir, &meter.Progress{}); err != nil { // like a node that is killed
 		t.Fatal(err)
 	}
 	done, err := p.dataset.Prepare(t.Context(), c, dir, progress)
@@ -124,7 +124,7 @@ func (p *preparation) drill(c replication.Choice, rows string, use func(address 
 	t := p.t
 	t.Helper()
 	dir, address := p.target.dir+"/drill", testkit.FreeAddress(t).String()
-	if _, err := p.dataset.Fetch(t.Context(), c, dir, &transfer.Progress{}); err != nil {
+	if _, err := p.dataset.Fetch(t.Context(), c, dir, &meter.Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("/proc/self/exe")
@@ -170,7 +170,7 @@ func (p *preparation) losePiece(c replication.Choice, pattern string) {
 	if err := os.Remove(pieces[len(pieces)-1]); err != nil {
 		p.t.Fatal(err)
 	}
-	if _, err := p.dataset.Fetch(p.t.Context(), c, p.target.dir+"/gap", &transfer.Progress{}); err == nil || !strings.Contains(err.Error(), "has a gap") {
+	if _, err := p.dataset.Fetch(p.t.Context(), c, p.target.dir+"/gap", &meter.Progress{}); err == nil || !strings.Contains(err.Error(), "has a gap") {
 		p.t.Errorf("found %v, expected a gap", err)
 	}
 }
@@ -201,7 +201,7 @@ func TestPreparePostgreSQL(t *testing.T) {
 	p.stop()
 
 	target.run("sh", "-c", "mkdir -p data; echo 'PAY US' > data/postgresql.auto.conf")
-	if _, err := p.dataset.Prepare(t.Context(), c, target.dir+"/data.restore-1", &transfer.Progress{}); err == nil || !strings.Contains(err.Error(), "repair or remove") {
+	if _, err := p.dataset.Prepare(t.Context(), c, target.dir+"/data.restore-1", &meter.Progress{}); err == nil || !strings.Contains(err.Error(), "repair or remove") {
 		t.Errorf("found %v, expected that the settings of the host are checked", err)
 	}
 	target.run("sh", "-c", `echo "session_preload_libraries = 'missing'" > data/postgresql.auto.conf`)

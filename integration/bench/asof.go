@@ -21,7 +21,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -90,7 +90,7 @@ func asOfOnce(ctx context.Context) {
 	}
 	r := must(backup.Open(ctx, backup.Options{Store: bucket, Key: must(backup.ReadKey(filepath.Join(dir, "key")))}))
 	defer r.Close()
-	must(r.Restore(ctx, must(r.Points(ctx))[0], backup.RestoreOptions{To: to}, &transfer.Progress{}))
+	must(r.Restore(ctx, must(r.Points(ctx))[0], backup.RestoreOptions{To: to}, &meter.Progress{}))
 }
 
 // restoreWithKopia does the work of 'kopia repository connect' and 'kopia restore', with an empty cache. Like Pharos, it

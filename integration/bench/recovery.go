@@ -24,7 +24,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -110,7 +110,7 @@ func recoverOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o, progress := backup.Options{Store: bucket, Key: key}, &transfer.Progress{}
+	o, progress := backup.Options{Store: bucket, Key: key}, &meter.Progress{}
 	if restore == "" {
 		o.Folder = filepath.Join(dir, "cache-"+flag.Arg(3))
 	}

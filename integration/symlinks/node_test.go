@@ -10,7 +10,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
@@ -105,7 +105,7 @@ func backUpPath(ctx context.Context, r *backup.Repository, path string) (backup.
 	if err != nil {
 		return backup.Point{}, err
 	}
-	return r.Backup(ctx, from, true, new(transfer.Progress))
+	return r.Backup(ctx, from, true, new(meter.Progress))
 }
 
 // backUp stores the folder and its file in turn.
@@ -131,7 +131,7 @@ func restore(ctx context.Context, top string) (func(int) error, error) {
 	p, err := backUpPath(ctx, r, path)
 	return func(n int) error {
 		to := []string{path, path + ".restore"}[n%2]
-		_, err := r.Restore(ctx, p, backup.RestoreOptions{To: to, Overwrite: true}, new(transfer.Progress))
+		_, err := r.Restore(ctx, p, backup.RestoreOptions{To: to, Overwrite: true}, new(meter.Progress))
 		return errors.Join(err, safepath.RemoveAll(path+".restore"))
 	}, err
 }

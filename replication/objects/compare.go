@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
@@ -26,7 +26,7 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 	var source, target content
 	group, groupCtx := supervise.WithContext(ctx)
 	group.Go(func() (err error) {
-		source, err = c.contentSum(groupCtx, c.from, p.source, transfer.NewLimiter(0), &c.progress.DoneBytes)
+		source, err = c.contentSum(groupCtx, c.from, p.source, meter.NewLimiter(0), &c.progress.DoneBytes)
 		return err
 	})
 	group.Go(func() (err error) {
@@ -154,7 +154,7 @@ type content struct {
 	sum []byte // MD5
 }
 
-func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *transfer.Limiter, done *atomic.Int64) (content, error) {
+func (c *copier) contentSum(ctx context.Context, at Place, o store.Object, l *meter.Limiter, done *atomic.Int64) (content, error) {
 	body, o, err := at.Store.Open(ctx, at.Prefix+o.Key, store.Range{ETag: o.ETag})
 	if err != nil {
 		return content{}, err
@@ -176,7 +176,7 @@ type Difference struct {
 // Compare calls found for each difference, in the order of the keys, and returns the number of objects at the source.
 // With contents it reads all objects of both sides. It changes nothing, and compares no modes and times.
 func Compare(ctx context.Context, source, target Place, excluded exclude.Patterns, contents bool, found func(Difference)) (int, error) {
-	c := newCopier(source, target, true, transfer.NewLimiter(0), &transfer.Progress{})
+	c := newCopier(source, target, true, meter.NewLimiter(0), &meter.Progress{})
 	c.reversed = true // perhaps
 	c.exclude = excluded
 	objects := 0

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
@@ -57,8 +57,8 @@ type copier struct {
 	versions string
 	// arrival, if it is not nil, is called with the source of each copy, and its key in the place.
 	arrival  func(key string, o store.Object)
-	limiter  *transfer.Limiter
-	progress *transfer.Progress
+	limiter  *meter.Limiter
+	progress *meter.Progress
 	copied   atomic.Int64 // objects, including deletions
 	// partSums reports that the target has rejected a part without its MD5, as AWS does in a bucket with a default retention.
 	// Each part is then read twice.
@@ -77,7 +77,7 @@ type copier struct {
 	sums    map[string]bool // results of store.ETagsAreSums, by Object.Encryption
 }
 
-func newCopier(from, to Place, plain bool, l *transfer.Limiter, p *transfer.Progress) *copier {
+func newCopier(from, to Place, plain bool, l *meter.Limiter, p *meter.Progress) *copier {
 	c := &copier{from: from, to: to, plain: plain, limiter: l, progress: p, unfinished: map[string]store.Upload{}}
 	c.trees = from.Store.IsTree() && to.Store.IsTree()
 	if to.Store.IsTree() {

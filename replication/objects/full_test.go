@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // TestFullRunOfManyObjects has more objects than one part of a full run compares.
 func TestFullRunOfManyObjects(t *testing.T) {
 	const mostCompared = 100
 	at := Place{many{nil, mostCompared + 10}, ""}
-	r := NewPass(Options{From: at, To: at, Full: true, CompareTime: time.Minute, CompareCount: mostCompared, Progress: &transfer.Progress{Started: time.Now()}})
+	r := NewPass(Options{From: at, To: at, Full: true, CompareTime: time.Minute, CompareCount: mostCompared, Progress: &meter.Progress{Started: time.Now()}})
 	found := 0
 	for _, err := range r.scan(t.Context()) {
 		if err != nil {

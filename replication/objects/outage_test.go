@@ -15,7 +15,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -83,7 +83,7 @@ func (e endless) Open(context.Context, string, store.Range) (io.ReadCloser, stor
 func TestInterruptedComparison(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	at := Place{endless{opened: cancel}, ""}
-	if _, err := newCopier(at, at, true, transfer.NewLimiter(0), &transfer.Progress{}).compareContents(ctx, pair{}); !errors.Is(err, context.Canceled) {
+	if _, err := newCopier(at, at, true, meter.NewLimiter(0), &meter.Progress{}).compareContents(ctx, pair{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("found %v", err)
 	}
 }

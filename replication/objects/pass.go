@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
@@ -51,8 +51,8 @@ type Options struct {
 
 	SpoolDir string // for pending changes; empty: the folder for temporary files
 	Clock    backup.Clock
-	Limiter  *transfer.Limiter
-	Progress *transfer.Progress // its field Started is the start of the pass
+	Limiter  *meter.Limiter
+	Progress *meter.Progress // its field Started is the start of the pass
 }
 
 // Result is the result of a pass, also of a pass that has failed.

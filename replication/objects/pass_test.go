@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -50,7 +50,7 @@ func pass(t *testing.T, source, target Place, change func(*Pass)) error {
 	r := NewPass(Options{
 		Dataset: "photos", From: source, To: target, Features: store.Features{PlainETags: true},
 		Deletes: true, MaxChange: 0.2, Trash: time.Hour, Confirm: func(context.Context) error { return nil },
-		SpoolDir: t.TempDir(), Limiter: transfer.NewLimiter(0), Progress: &transfer.Progress{Started: time.Now()},
+		SpoolDir: t.TempDir(), Limiter: meter.NewLimiter(0), Progress: &meter.Progress{Started: time.Now()},
 	})
 	if change != nil {
 		change(r)
@@ -124,7 +124,7 @@ func TestUnchangedObjectsAreNotCopied(t *testing.T) {
 			storetest.Put(t, source.Store, fmt.Sprintf("data/%d", i), "x")
 		}
 		for i, want := range []int64{20, 0} {
-			var p *transfer.Progress
+			var p *meter.Progress
 			if err := pass(t, source, target, func(r *Pass) { p = r.progress }); err != nil {
 				t.Fatal(err)
 			}

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
 )
@@ -31,7 +31,7 @@ type ReadResult struct {
 type copyReader struct {
 	from     Place
 	to       *os.Root // nil if the objects are only read
-	progress *transfer.Progress
+	progress *meter.Progress
 
 	mu        sync.Mutex
 	result    ReadResult
@@ -41,7 +41,7 @@ type copyReader struct {
 
 // Read reads all objects of a copy, and compares them with their checksums. If they
 // have at most room bytes, it also writes them to dir. It changes no store. Damage and an empty copy are errors.
-func Read(ctx context.Context, from Place, dir string, room int64, p *transfer.Progress) (_ ReadResult, err error) {
+func Read(ctx context.Context, from Place, dir string, room int64, p *meter.Progress) (_ ReadResult, err error) {
 	r := &copyReader{from: from, progress: p}
 	for o, err := range r.from.List(ctx, "") {
 		if err != nil {
@@ -117,7 +117,7 @@ func (r *copyReader) read(ctx context.Context, key string) error {
 		return err
 	}
 	defer body.Close()
-	var content io.Reader = transfer.NewLimiter(0).Reader(ctx, body, &r.progress.DoneBytes)
+	var content io.Reader = meter.NewLimiter(0).Reader(ctx, body, &r.progress.DoneBytes)
 	var target strings.Builder
 	written := false
 	if o.Entry.IsLink() {

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -49,9 +49,9 @@ type objectRestore struct {
 // Restore copies the objects of a copy whose keys begin with prefix back to a place. Objects that are there already are
 // skipped, so an interrupted restore continues. Objects with another content are kept unless overwrite is set.
 // If only single objects have failed, the error is the Failed of the result.
-func Restore(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *transfer.Progress) (Restored, error) {
+func Restore(ctx context.Context, copied, to Place, prefix string, overwrite bool, progress *meter.Progress) (Restored, error) {
 	r := &objectRestore{overwrite: overwrite, Pass: &Pass{
-		copier: newCopier(copied, to, false, transfer.NewLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
+		copier: newCopier(copied, to, false, meter.NewLimiter(0), progress), failed: map[string]attempt{}, allRejected: map[string]string{},
 	}}
 	r.restores = true
 	const text = "a restore to this folder has not finished\n" // not empty: servers do not encrypt empty objects

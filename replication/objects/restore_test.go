@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -28,14 +28,14 @@ func TestRestoreWithThingsInTheWay(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(root, "empty"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	result, err := Restore(t.Context(), copied, to, "", false, &transfer.Progress{})
+	result, err := Restore(t.Context(), copied, to, "", false, &meter.Progress{})
 	if err != nil || result.Copied != 2 || result.Conflicts != 6 {
 		t.Errorf("without overwrite: %+v, %v", result, err)
 	}
-	if result, err = Restore(t.Context(), copied, to, "inside/", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
+	if result, err = Restore(t.Context(), copied, to, "inside/", true, &meter.Progress{}); err != nil || result.Copied != 1 {
 		t.Errorf("one folder: %+v, %v", result, err)
 	}
-	result, _ = Restore(t.Context(), copied, to, "", true, &transfer.Progress{})
+	result, _ = Restore(t.Context(), copied, to, "", true, &meter.Progress{})
 	if result.Copied != 4 || result.Failed == nil || result.Failed.Count != 1 || result.Failed.First["full"] == "" {
 		t.Errorf("with overwrite: %+v", result)
 	}
@@ -57,7 +57,7 @@ func TestRestoreListsAllFailures(t *testing.T) {
 	}
 	storetest.Put(t, copied.Store, "b", "file")
 	storetest.Put(t, copied.Store, "b/c", "needs a folder") // one of the two fails, and neither displaces the other
-	result, _ := Restore(t.Context(), copied, to, "", true, &transfer.Progress{})
+	result, _ := Restore(t.Context(), copied, to, "", true, &meter.Progress{})
 	if result.Copied != 1 || len(contents(t, to)) != 1 || result.Failed == nil || len(result.Failed.First) != sampled+2 {
 		t.Errorf("found %+v", result)
 	}
@@ -72,10 +72,10 @@ func TestOverwriteComparesContents(t *testing.T) {
 	if err := os.Chtimes(filepath.Join(root, "a"), before.Modified, before.Modified); err != nil {
 		t.Fatal(err)
 	}
-	if result, err := Restore(t.Context(), copied, to, "", true, &transfer.Progress{}); err != nil || result.Copied != 1 {
+	if result, err := Restore(t.Context(), copied, to, "", true, &meter.Progress{}); err != nil || result.Copied != 1 {
 		t.Errorf("damaged destination: %+v, %v", result, err)
 	}
-	if result, _ := Restore(t.Context(), Place{rotten{copied.Store}, ""}, to, "", true, &transfer.Progress{}); result.Failed == nil {
+	if result, _ := Restore(t.Context(), Place{rotten{copied.Store}, ""}, to, "", true, &meter.Progress{}); result.Failed == nil {
 		t.Errorf("damaged copy: %+v", result)
 	}
 	if got := storetest.Content(t, to.Store, "a"); got != "good" {
@@ -87,7 +87,7 @@ func TestRepetitionRemovesTemporaryFiles(t *testing.T) {
 	for name, repeat := range map[string]func(from, to Place) error{
 		"run": func(from, to Place) error { return pass(t, from, to, nil) },
 		"restore": func(from, to Place) error {
-			_, err := Restore(t.Context(), from, to, "", false, &transfer.Progress{})
+			_, err := Restore(t.Context(), from, to, "", false, &meter.Progress{})
 			return err
 		},
 	} {
@@ -127,16 +127,16 @@ func TestCompareAndRestore(t *testing.T) {
 			}
 		}
 		one := Place{source.Store, "one/"}
-		if result, err := Restore(t.Context(), target, one, "sub/c", false, &transfer.Progress{}); err != nil || result.Copied != 1 {
+		if result, err := Restore(t.Context(), target, one, "sub/c", false, &meter.Progress{}); err != nil || result.Copied != 1 {
 			t.Errorf("one object: %+v, %v", result, err)
 		}
 		back := Place{source.Store, "back/"}
 		storetest.Put(t, back.Store, "back/sub/d", "kept")
-		result, err := Restore(t.Context(), target, back, "sub", false, &transfer.Progress{})
+		result, err := Restore(t.Context(), target, back, "sub", false, &meter.Progress{})
 		if diff := cmp.Diff(Restored{Objects: 2, Copied: 1, Bytes: 5, Conflicts: 1, First: []string{"sub/d"}}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
-		result, err = Restore(t.Context(), target, back, "", true, &transfer.Progress{})
+		result, err = Restore(t.Context(), target, back, "", true, &meter.Progress{})
 		if diff := cmp.Diff(Restored{Objects: 5, Copied: 4, Bytes: 8, Present: 1}, result); diff != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
@@ -165,13 +165,13 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 		}
 		return ctx.Err() != nil
 	}}
-	if _, err := Restore(ctx, target, interrupted, "", false, &transfer.Progress{}); err == nil {
+	if _, err := Restore(ctx, target, interrupted, "", false, &meter.Progress{}); err == nil {
 		t.Fatal("the restore was not interrupted")
 	}
 	var blocked *BlockedError
 	other := Place{storetest.OpenTree(t, t.TempDir()), ""}
 	for _, to := range []Place{source, {source.Store, "elsewhere/"}} { // parallel restores that finish first
-		if _, err := Restore(t.Context(), other, to, "", false, &transfer.Progress{}); err != nil {
+		if _, err := Restore(t.Context(), other, to, "", false, &meter.Progress{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -181,7 +181,7 @@ func TestInterruptedRestoreDeletesNothing(t *testing.T) {
 	if diff := cmp.Diff(before, contents(t, target)); diff != "" {
 		t.Errorf("the copy changed (-want +got):\n%s", diff)
 	}
-	if _, err := Restore(t.Context(), target, source, "", false, &transfer.Progress{}); err != nil {
+	if _, err := Restore(t.Context(), target, source, "", false, &meter.Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := pass(t, source, target, nil); err != nil {
@@ -207,7 +207,7 @@ func TestRestoreOfDeletedObject(t *testing.T) {
 		return true
 	}}
 	synctest.Test(t, func(t *testing.T) { // the backoff takes no time
-		if result, err := Restore(t.Context(), copied, to, "", false, &transfer.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
+		if result, err := Restore(t.Context(), copied, to, "", false, &meter.Progress{}); err == nil || result.Failed == nil || result.Failed.Count != 1 {
 			t.Errorf("%+v, %v", result, err)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -81,7 +81,7 @@ func copyAndRestore(t *testing.T, source, target Place) {
 		}
 	}
 	back := Place{storetest.OpenTree(t, t.TempDir()), ""}
-	if _, err := Restore(t.Context(), target, back, "", false, &transfer.Progress{}); err != nil || !cmp.Equal(want, contents(t, back)) {
+	if _, err := Restore(t.Context(), target, back, "", false, &meter.Progress{}); err != nil || !cmp.Equal(want, contents(t, back)) {
 		t.Errorf("the restored objects differ: %v", err)
 	}
 }
@@ -172,7 +172,7 @@ func TestETagsThatAreNoSums(t *testing.T) {
 func TestOnlyObjectIsDamaged(t *testing.T) {
 	s := rotten{backward{storetest.OpenDir(t, t.TempDir())}}
 	o := storetest.Put(t, s, "a", "text")
-	c := newCopier(Place{s, ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}, true, transfer.NewLimiter(0), &transfer.Progress{})
+	c := newCopier(Place{s, ""}, Place{storetest.OpenTree(t, t.TempDir()), ""}, true, meter.NewLimiter(0), &meter.Progress{})
 	if _, err := c.copy(t.Context(), o, store.Absent, false); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("found %v", err)
 	}

@@ -20,7 +20,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/exclude"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -53,7 +53,7 @@ func newMirror(t *testing.T, patterns ...string) *mirror {
 		Dataset: "files", Target: "there", Features: store.Features{PlainETags: true}, Exclude: tree.Exclude,
 		From: Place{Store: store.AsTree(storetest.OpenDir(t, m.from), tree)}, To: Place{Store: storetest.ServeTree(t, m.to, tree)},
 		Deletes: true, MaxChange: 1, Trash: time.Hour, Confirm: func(context.Context) error { return nil },
-		SpoolDir: t.TempDir(), Limiter: transfer.NewLimiter(0),
+		SpoolDir: t.TempDir(), Limiter: meter.NewLimiter(0),
 	}
 	return m
 }
@@ -63,7 +63,7 @@ func (m *mirror) shell(script string) { m.t.Helper(); mustRun(m.t, m.from, scrip
 
 func (m *mirror) run(ctx context.Context) (Result, error) {
 	o := m.options
-	o.Progress = &transfer.Progress{Started: time.Now()}
+	o.Progress = &meter.Progress{Started: time.Now()}
 	p := NewPass(o)
 	p.Begin(&m.findings, false, false)
 	result, err := p.Run(ctx)
@@ -280,13 +280,13 @@ func TestRestoreHasLinksAndEmptyFolders(t *testing.T) {
 	m.shell("mkdir -p repo/refs; echo one >repo/HEAD; ln -s HEAD repo/link; touch -d 2001-02-03 repo/HEAD repo")
 	m.mustRun()
 	restored, read := t.TempDir(), filepath.Join(t.TempDir(), "drill")
-	if _, err := Restore(t.Context(), m.options.To, Place{Store: storetest.OpenTree(t, restored)}, "", false, &transfer.Progress{}); err != nil {
+	if _, err := Restore(t.Context(), m.options.To, Place{Store: storetest.OpenTree(t, restored)}, "", false, &meter.Progress{}); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(describeTree(t, m.from+"/repo"), describeTree(t, restored+"/repo")); diff != "" {
 		t.Errorf("(-source +restored):\n%s", diff)
 	}
-	if result, err := Read(t.Context(), m.options.To, read, 1<<20, &transfer.Progress{}); err != nil || result.Unverified+result.Unwritten > 0 {
+	if result, err := Read(t.Context(), m.options.To, read, 1<<20, &meter.Progress{}); err != nil || result.Unverified+result.Unwritten > 0 {
 		t.Fatalf("%+v, %v", result, err)
 	}
 	if diff := cmp.Diff(namesIn(t, m.from), namesIn(t, read)); diff != "" {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -50,7 +50,7 @@ type place struct {
 	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
 	want      desired
 	journal   journal
-	progress  *transfer.Progress // nil unless data is being prepared
+	progress  *meter.Progress    // nil unless data is being prepared
 	cancel    context.CancelFunc // ends the preparation; nil like progress
 	turn      *turn              // nil unless it restores, or waits for that
 	failure   failure
@@ -206,7 +206,7 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 	}
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
-	progress := &transfer.Progress{Started: time.Now()}
+	progress := &meter.Progress{Started: time.Now()}
 	p.locked(func() {
 		if p.progress, p.cancel = progress, cancel; !j.isFor(p.want) {
 			cancel()

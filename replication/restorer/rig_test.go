@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // rig is a host with the place "data" and a service that uses it. Its time is simulated.
@@ -85,7 +85,7 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 		return f()
 	}
 	return system{
-		prepare: func(_ replication.Dataset, ctx context.Context, _ replication.Choice, dir string, p *transfer.Progress) (replication.Prepared, error) {
+		prepare: func(_ replication.Dataset, ctx context.Context, _ replication.Choice, dir string, p *meter.Progress) (replication.Prepared, error) {
 			r.write(strings.TrimPrefix(dir, r.dir), "half")
 			p.Done(1, 2)
 			if r.slow {

@@ -7,7 +7,7 @@ import (
 	"github.com/scloudstack/pharos/machine"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // Task is a restore that a run needs.
@@ -71,7 +71,7 @@ type TaskStatus struct {
 	// DoneBytes and Bytes count the current attempt to prepare the data. Bytes is 0 if it is not known.
 	DoneBytes int64 `json:"done_bytes,omitempty"`
 	Bytes     int64 `json:"bytes,omitempty"`
-	// Rate and Left are those of transfer.Amount. Steps also grows with the work that has no size, such as a replay.
+	// Rate and Left are those of meter.Amount. Steps also grows with the work that has no size, such as a replay.
 	Rate  int64         `json:"bytes_per_second,omitzero"`
 	Left  time.Duration `json:"left_ns,omitzero"`
 	Steps int64         `json:"steps,omitzero"`
@@ -135,5 +135,5 @@ func Alarms(places []Status) []policy.AlarmStatus {
 
 // Restored describes the progress of the current attempt.
 func (t TaskStatus) Restored() string {
-	return transfer.Amount{DoneBytes: t.DoneBytes, Bytes: max(0, t.Bytes-t.DoneBytes), Rate: t.Rate, Left: t.Left}.Text("restored")
+	return meter.Amount{DoneBytes: t.DoneBytes, Bytes: max(0, t.Bytes-t.DoneBytes), Rate: t.Rate, Left: t.Left}.Text("restored")
 }

@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/transfer"
+	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // system has the operations that tests interrupt.
 type system struct {
-	prepare  func(replication.Dataset, context.Context, replication.Choice, string, *transfer.Progress) (replication.Prepared, error)
+	prepare  func(replication.Dataset, context.Context, replication.Choice, string, *meter.Progress) (replication.Prepared, error)
 	try      func(replication.Dataset, context.Context, replication.Choice) error
 	lookPath func(program string) (string, error)
 	inspect  func(replication.Dataset, string) replication.Destination
