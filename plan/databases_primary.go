@@ -111,40 +111,40 @@ func (r *Runner) PromotionAdvice(ctx context.Context, name string, primaries []s
 	return text + ". Otherwise, stop this server, and set it up as a new replica"
 }
 
-// Move returns the effect on a database of the runs among the stored entries. It is replicaset.Cluster.Move.
-func (r *Runner) Move(entries []policy.Entry, database, holder string) replicaset.Move {
-	return r.cluster.decoded.records(entries).move(database, holder)
+// RunEffect returns the effect on a database of the runs among the stored entries. It is replicaset.Cluster.RunEffect.
+func (r *Runner) RunEffect(entries []policy.Entry, database, holder string) replicaset.RunEffect {
+	return r.cluster.decoded.records(entries).runEffect(database, holder)
 }
 
-func (r records) move(database, holder string) (m replicaset.Move) {
+func (r records) runEffect(database, holder string) (effect replicaset.RunEffect) {
 	hold := func(yields bool) {
-		m.Yields = yields && (m.Yields || !m.Holds)
-		m.Holds = true
+		effect.Yields = yields && (effect.Yields || !effect.Holds)
+		effect.Holds = true
 	}
 	for i := range r.runs {
 		if run := &r.runs[i]; !run.State.Final() && slices.Contains(run.Databases, database) {
-			m.Run, m.Blocks = run.ID, m.Blocks || !run.promoted()
+			effect.Run, effect.Blocks = run.ID, effect.Blocks || !run.promoted()
 			if run.holds() && !run.stuck(time.Now()) { // a stuck rollback may wait for a lost primary
 				hold(run.yields())
-				m.Chooses = m.Chooses || !run.Planned() || len(run.Restores) > 0
+				effect.Chooses = effect.Chooses || !run.Planned() || len(run.Restores) > 0
 			}
 		}
 	}
 	if holder != "" && !r.released(holder) {
 		hold(true) // the hold never delays the replacement of a primary
 		if _, err := r.find(holder); err != nil {
-			m.Unknown = holder
+			effect.Unknown = holder
 		}
 	}
 	last := r.primaries[database]
 	if run, err := r.find(last.Run); err == nil {
-		m.Promoting, m.RolledBack, m.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
+		effect.Promoting, effect.RolledBack, effect.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
 		searched := slices.Contains(run.Searched, database) || run.restoresDatabase(database) // a restore compares before it installs
 		cutShort := run.State == Partial || run.State == Replaced && run.promoted()
 		if run.Planned() && cutShort && !searched { // a source that has become a replica needs no search
-			m.Unsearched = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !slices.Contains(run.From, site) })
+			effect.Unsearched = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !slices.Contains(run.From, site) })
 		}
-		m.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
+		effect.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
 	}
-	return m
+	return effect
 }

@@ -134,10 +134,10 @@ func (o *owner) run(ctx context.Context) {
 func (o *owner) readFacts(ctx context.Context) {
 	record, err := o.cluster.Members.Read(ctx, o.db.Name)
 	f := facts{held: err != nil || record.Held(&o.db), recorded: record.Site, replaced: record.MissingReplicas(&o.db), drained: o.facts.Load().drained}
-	f.yields, f.unknownRun = err == nil && record.Move.Yields, record.Move.Unknown
-	f.refences = err == nil && record.Move.FencesReverted()
-	f.switching = record.Unclaimed && record.Move.WithinPair && record.Move.Promoting
-	f.sameData = record.Run == "" || record.Move.WithinPair
+	f.yields, f.unknownRun = err == nil && record.Runs.Yields, record.Runs.Unknown
+	f.refences = err == nil && record.Runs.FencesReverted()
+	f.switching = record.Unclaimed && record.Runs.WithinPair && record.Runs.Promoting
+	f.sameData = record.Run == "" || record.Runs.WithinPair
 	f.reverted, f.diverged, f.promoted = record.Reverted, record.Diverged, record.Promoted()
 	if state, err := o.cluster.State(ctx); err == nil {
 		f.drained = nil
@@ -356,11 +356,11 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		}
 		return err
 	case toRejoin:
-		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Move.Keeps, a.Site) {
+		if v.members[a.Site].Role != database.Replica && slices.Contains(record.Runs.Keeps, a.Site) {
 			return errKept
 		}
 		member := rejoinTarget{site: a.Site, diverged: slices.Contains(record.Diverged, a.Site), givenUp: v.givenUp(a.Site)}
-		member.unsearched = slices.Contains(record.Move.Unsearched, a.Site)
+		member.unsearched = slices.Contains(record.Runs.Unsearched, a.Site)
 		member.checkedBoot = v.members[a.Site].pair.Boot
 		return o.pair.rejoin(ctx, d.primary, member, v.members[d.primary].check)
 	case toRecord:

@@ -52,7 +52,7 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 		return record, errOutdated
 	}
 	containsRevert := harmless && v.revert(a.Site) != nil
-	overrules := record.Move.Yields && d.rescues || record.Move.FencesReverted() && containsRevert
+	overrules := record.Runs.Yields && d.rescues || record.Runs.FencesReverted() && containsRevert
 	if record.Held(&o.db) && !overrules {
 		return record, errOutdated
 	}

@@ -312,8 +312,8 @@ func (p simProcess) store(_ context.Context, e policy.Entry, _ bool) error {
 	})
 }
 
-func (p simProcess) move([]policy.Entry, string, string) (m replicaset.Move) {
-	p.read(func() { m = replicaset.Move{Holds: p.w.facts.held, Keeps: []policy.SiteID{p.w.kept}} })
+func (p simProcess) runEffect([]policy.Entry, string, string) (m replicaset.RunEffect) {
+	p.read(func() { m = replicaset.RunEffect{Holds: p.w.facts.held, Keeps: []policy.SiteID{p.w.kept}} })
 	return m
 }
 
@@ -321,7 +321,7 @@ func (p simProcess) cluster() Cluster {
 	w := p.w
 	return Cluster{
 		Registers: p,
-		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, Move: p.move, Get: p.Get, Commit: p.Commit},
+		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, RunEffect: p.runEffect, Get: p.Get, Commit: p.Commit},
 		Leader: func() (leader policy.NodeID) {
 			p.read(func() {
 				if p.hasLeader() {

@@ -69,7 +69,7 @@ func (g *Guard) completeClaims(ctx context.Context) {
 
 func (g *Guard) completeClaim(ctx context.Context, db *database.Config, quorum *QuorumWatch) error {
 	r, err := g.Cluster.Read(ctx, db.Name)
-	if err != nil || db.Failover == nil || !r.Unclaimed || r.Move.Promoting {
+	if err != nil || db.Failover == nil || !r.Unclaimed || r.Runs.Promoting {
 		return err
 	}
 	status, err := g.State(ctx)

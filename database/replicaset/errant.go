@@ -24,8 +24,8 @@ func (g *Guard) watchErrant(ctx context.Context) {
 	for supervise.Sleep(ctx, ErrantInterval) {
 		for _, db := range g.Databases() {
 			r, err := g.Cluster.Read(ctx, db.Name)
-			possible := db.Engine.WritableReplicas || len(r.Move.Unsearched) > 0
-			if err != nil || !possible || r.Move.Blocks {
+			possible := db.Engine.WritableReplicas || len(r.Runs.Unsearched) > 0
+			if err != nil || !possible || r.Runs.Blocks {
 				g.errant.Delete(db.Name)
 			} else {
 				g.errant.Store(db.Name, g.findErrant(ctx, &db, r))
@@ -51,7 +51,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 	defer cancel()
 	suspect := func(m *Member) bool {
 		if m.Is(database.Primary) {
-			return slices.Contains(r.Move.Unsearched, m.Site)
+			return slices.Contains(r.Runs.Unsearched, m.Site)
 		}
 		return m.Is(database.Replica) && db.Engine.WritableReplicas
 	}
@@ -60,7 +60,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 			continue
 		}
 		// The voters search the replica of a pair. The transactions of a former primary stop it until its rebuild.
-		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Move.Run != "" || db.Paired(r.Site))
+		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Runs.Run != "" || db.Paired(r.Site))
 		inPair := db.Paired(m.Site) && db.Paired(primary.Site)
 		if inPair && m.Is(database.Replica) || m.State.Stopped != "" && rejoins {
 			continue

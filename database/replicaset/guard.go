@@ -119,11 +119,11 @@ func (g *Guard) guard(ctx context.Context, db *database.Config, m *Member, r Rec
 	var failed error
 	switch {
 	case m.Refuses(), m.Err == nil && m.State.Writable:
-		if (!r.Move.Promoting || g.promoted(ctx, db, r, m.Site)) && !g.outdated(ctx, db, r, m.Site) {
+		if (!r.Runs.Promoting || g.promoted(ctx, db, r, m.Site)) && !g.outdated(ctx, db, r, m.Site) {
 			failed = g.fence(ctx, m)
 			m.Disconnect() // releases the lock
 		}
-	case m.Is(database.Primary) && r.Move.Promoting && r.Move.RolledBack: // the voters have fenced it, and wait for the record
+	case m.Is(database.Primary) && r.Runs.Promoting && r.Runs.RolledBack: // the voters have fenced it, and wait for the record
 		g.promoted(ctx, db, r, m.Site)
 	case m.Is(database.Replica) && m.State.Stopped == "" && g.replicates(ctx, db, m.Site, r.Site) && !m.mayBePromoted(ctx, r):
 		g.removeReplaced(ctx, r.Primary, func(site policy.SiteID) bool { return site == m.Site })
@@ -174,7 +174,7 @@ func (g *Guard) follows(ctx context.Context, db *database.Config, site, source p
 // changed back to the source.
 func (g *Guard) promoted(ctx context.Context, db *database.Config, r Record, source policy.SiteID) bool {
 	role := g.Cluster.Condition(ctx, db, r.Site).Role
-	if !r.Move.RolledBack {
+	if !r.Runs.RolledBack {
 		return role != database.Replica
 	}
 	if role == database.Replica {
@@ -187,7 +187,7 @@ func (g *Guard) promoted(ctx context.Context, db *database.Config, r Record, sou
 // failed over again, and this node lacks the newer record: a fence would stop the real primary.
 // The same holds for a switchover within the pair that was withdrawn, and for a failover out of the pair.
 func (g *Guard) outdated(ctx context.Context, db *database.Config, r Record, site policy.SiteID) bool {
-	claimFollows := r.Unclaimed && !r.Move.WithinPair
+	claimFollows := r.Unclaimed && !r.Runs.WithinPair
 	if claimFollows || !db.Paired(r.Site) {
 		return false
 	}

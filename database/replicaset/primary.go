@@ -97,8 +97,8 @@ func (p Primary) MissingReplicas(db *database.Config) []policy.SiteID {
 	return slices.DeleteFunc(words.Unique(slices.Concat(p.Replaced, p.Diverged)), func(site policy.SiteID) bool { return db != nil && db.Member(site).RestoreOnly })
 }
 
-// Move is the effect of the runs on one database.
-type Move struct {
+// RunEffect is the effect of the runs on one database.
+type RunEffect struct {
 	Run    string // that moves it, and has not ended; "" if there is none
 	Blocks bool   // such a run has not promoted its target. After that, it can wait for days
 	Holds  bool   // automatic claims are forbidden
@@ -121,17 +121,17 @@ type Move struct {
 // Record has all that the cluster has stored about the members of a database.
 type Record struct {
 	Primary
-	Move Move
+	Runs RunEffect
 }
 
 // Held reports whether automatic claims are forbidden. That is the case during the move of a run, and until the
 // register names the member that a run has promoted.
 func (r Record) Held(db *database.Config) bool {
-	return r.Move.Holds || r.Unclaimed && db.Paired(r.Site)
+	return r.Runs.Holds || r.Unclaimed && db.Paired(r.Site)
 }
 
 // FencesReverted reports whether the runs let voters fence a primary whose position went back.
-func (m Move) FencesReverted() bool { return m.Yields || m.Holds && !m.Chooses }
+func (e RunEffect) FencesReverted() bool { return e.Yields || e.Holds && !e.Chooses }
 
 // Cluster has the functions of the node that the members need. All of them may be called concurrently.
 type Cluster struct {
@@ -141,8 +141,8 @@ type Cluster struct {
 	// Store signs and stores an entry of this node. With everywhere it waits for all reachable nodes,
 	// and fails if any of them does not confirm.
 	Store func(ctx context.Context, e policy.Entry, everywhere bool) error
-	// Move returns the effect on a database of the runs among the result of Entries. holder is the run in its hold, or "".
-	Move func(entries []policy.Entry, database, holder string) Move
+	// RunEffect returns the effect on a database of the runs among the result of Entries. holder is the run in its hold, or "".
+	RunEffect func(entries []policy.Entry, database, holder string) RunEffect
 	// Get returns this node's copy of a register, and Commit changes or reads it through Raft. register.Voter documents both.
 	Get    func(name string) register.Register
 	Commit func(context.Context, register.Change) (register.Register, error)
@@ -152,7 +152,7 @@ type Cluster struct {
 func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
 	holder := c.Get(HoldName(name)).Holder
 	entries, err := c.Entries(ctx)
-	r := Record{Move: c.Move(entries, name, holder)}
+	r := Record{Runs: c.RunEffect(entries, name, holder)}
 	for _, e := range entries {
 		if e.Kind == policy.KindPrimary && e.Key == name {
 			r.Primary = DecodePrimary(e)

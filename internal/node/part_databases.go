@@ -102,7 +102,7 @@ func databasePlans(all []lag.Status, members replicaset.Cluster, plans *plan.Run
 		if !s.OK() {
 			record, _ := members.Read(ctx, s.Database) // fails only while the node stops
 			states[s.Database] = lag.PlanState{
-				Moving: record.Move.Run != "", Blocking: record.Move.Blocks, Promoted: plans.PromotionAdvice(ctx, s.Database, s.Primaries()),
+				Moving: record.Runs.Run != "", Blocking: record.Runs.Blocks, Promoted: plans.PromotionAdvice(ctx, s.Database, s.Primaries()),
 			}
 		}
 	}
