@@ -51,7 +51,8 @@ func (c *cache[K, V]) get(key K, start func(done func(V, error))) *promise[V] {
 		c.values = map[K]*promise[V]{}
 	}
 	if !known {
-		if c.order = append(c.order, key); len(c.order) > c.limit {
+		c.order = append(c.order, key)
+		if len(c.order) > c.limit {
 			delete(c.values, c.order[0])
 			c.order = c.order[1:]
 		}

@@ -223,7 +223,8 @@ func (c *comparison) files(ctx context.Context, before, now file) (err error) {
 	if !has || err != nil {
 		return err
 	}
-	if c.gone[version{now.id, now.size}]--; max(before.size, now.size) < fewBytes {
+	c.gone[version{now.id, now.size}]--
+	if max(before.size, now.size) < fewBytes {
 		return nil
 	}
 	return c.countBlocks(ctx, now, -1)
@@ -302,10 +303,12 @@ func (c *comparison) countBlocks(ctx context.Context, f file, sign int64) error 
 	}
 	for v := range sample {
 		b := c.goneBlocks[v]
-		if b.count += sign; sign > 0 {
+		b.count += sign
+		if sign > 0 {
 			b.share = float64(v.size) / float64(used)
 		}
-		if c.goneBlocks[v] = b; b.count == 0 {
+		c.goneBlocks[v] = b
+		if b.count == 0 {
 			delete(c.goneBlocks, v)
 		}
 	}

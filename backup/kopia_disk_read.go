@@ -88,7 +88,8 @@ func (r *Repository) Definition(ctx context.Context, p Point) (definition, varia
 // OpenMachine opens the recovery point of a machine. The caller must close it before the repository.
 func (r *Repository) OpenMachine(ctx context.Context, p Point) (_ *StoredMachine, err error) {
 	m := &StoredMachine{Disks: map[string]*StoredDisk{}, repository: r, hole: r.hole()}
-	if m.Definition, m.Variables, err = r.Definition(ctx, p); err != nil {
+	m.Definition, m.Variables, err = r.Definition(ctx, p)
+	if err != nil {
 		return nil, err
 	}
 	files, err := r.list(ctx, new(p.top()))
@@ -98,7 +99,8 @@ func (r *Repository) OpenMachine(ctx context.Context, p Point) (_ *StoredMachine
 	for _, d := range p.Machine.Disks {
 		f, _ := search(files, d.Name+imageSuffix)
 		m.Disks[d.Name] = &StoredDisk{machine: m, name: d.Name, size: f.size}
-		if m.Disks[d.Name].segments, err = r.segments(ctx, f); err != nil {
+		m.Disks[d.Name].segments, err = r.segments(ctx, f)
+		if err != nil {
 			return nil, fmt.Errorf("%s: disk %s: %w", p.name(), d.Name, err)
 		}
 	}
@@ -222,7 +224,8 @@ func (d *StoredDisk) fetchSpan(ctx context.Context, start int64) (*span, error) 
 			continue
 		}
 		b, err := r.locate(ctx, -start%segmentSize, p)
-		if b.damage = err; err != nil && !errors.Is(err, ErrDamaged) {
+		b.damage = err
+		if err != nil && !errors.Is(err, ErrDamaged) {
 			return nil, err
 		}
 		blocks = append(blocks, b)

@@ -46,7 +46,8 @@ func (r *reading) storeMachine(ctx context.Context, m Machine, all bool) (top fi
 			continue
 		}
 		f := file{path: name, attributes: private}
-		if f.id, f.size, err = r.put(ctx, fileFormat, bytes.NewReader(text)); err != nil {
+		f.id, f.size, err = r.put(ctx, fileFormat, bytes.NewReader(text))
+		if err != nil {
 			return top, fmt.Errorf("%s: %w", name, err)
 		}
 		files = append(files, f)
@@ -121,7 +122,8 @@ func (w *diskWriter) planChanges(before DiskNote) error {
 	w.note.Data, w.dirty, w.wanted = before.Data, newBlockSet(w.note.Size), newBlockSet(w.note.Size)
 	var unknown [][2]int64 // ranges that may have holes
 	changed := func(offset, length int64) {
-		if w.dirty.add(offset, length); length < large {
+		w.dirty.add(offset, length)
+		if length < large {
 			w.wanted.add(offset, length)
 		} else { // the rest of the first and the last block may have data
 			unknown = append(unknown, [2]int64{offset / blockSize * blockSize, min((offset+length+blockSize-1)/blockSize*blockSize, w.note.Size)})
@@ -155,7 +157,8 @@ func (w *diskWriter) storeSegments(ctx context.Context) (id object.ID, err error
 		return w.putZeros(ctx, 0)
 	}
 	// The holes are written in each backup, like any block that was read: a verification may have removed them from the index.
-	if w.hole, err = w.putZeros(ctx, blockSize); err != nil {
+	w.hole, err = w.putZeros(ctx, blockSize)
+	if err != nil {
 		return id, err
 	}
 	w.empty = map[int64]madeSegment{}
@@ -193,14 +196,16 @@ func (w *diskWriter) begin(ctx context.Context, s *part) (next newSegment, err e
 	if !w.wanted.any(s.Start, s.Length) {
 		empty, err := w.emptySegment(ctx, s.Length)
 		if err != nil || former.Length == 0 || former.Object == empty.id {
-			if s.Object = empty.id; full || former.Length == 0 {
+			s.Object = empty.id
+			if full || former.Length == 0 {
 				w.note.Data += empty.data
 			}
 			return next, err
 		}
 	}
 	next.part = s
-	if next.before, err = w.segmentBlocks(ctx, former); err == nil {
+	next.before, err = w.segmentBlocks(ctx, former)
+	if err == nil {
 		next.blocks, err = w.holes(ctx, s.Length)
 	}
 	for i := 0; i < len(next.before) && !full && err == nil; i++ {
@@ -239,7 +244,8 @@ func (w *diskWriter) copyBlock(ctx context.Context, offset int64, b *part) (err 
 	if n, err := w.Reader.ReadAt(data, offset); n < len(data) {
 		return cmp.Or(err, io.ErrUnexpectedEOF)
 	}
-	if w.progress.Done(0, b.Length); !isZero(data) { // else it is a hole already
+	w.progress.Done(0, b.Length)
+	if !isZero(data) { // else it is a hole already
 		b.Object, _, err = w.put(ctx, fileFormat, bytes.NewReader(data))
 	}
 	return err
@@ -247,7 +253,8 @@ func (w *diskWriter) copyBlock(ctx context.Context, offset int64, b *part) (err 
 
 // count adds a complete segment to the note.
 func (w *diskWriter) count(s newSegment) {
-	if w.note.Data += w.data(s.blocks); w.note.Reason == "" {
+	w.note.Data += w.data(s.blocks)
+	if w.note.Reason == "" {
 		w.note.Data -= w.data(s.before)
 	}
 	for i, b := range s.before {

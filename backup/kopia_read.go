@@ -149,7 +149,8 @@ func (r *pointReader) pass(ctx context.Context, f file) error {
 			return err
 		}
 	}
-	if r.bytes += f.size; open.left.Add(-1) == 0 {
+	r.bytes += f.size
+	if open.left.Add(-1) == 0 {
 		open.finish(open.damaged.Load())
 	}
 	if len(r.waiting) > mostBlocks || len(r.files) > mostFiles {

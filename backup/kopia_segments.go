@@ -169,7 +169,8 @@ func (r *Repository) diskBlocks(ctx context.Context, segments []part) (all []blo
 				continue
 			}
 			b, err := r.locate(ctx, s.Start, p)
-			if b.damage = err; err != nil && !errors.Is(err, ErrDamaged) {
+			b.damage = err
+			if err != nil && !errors.Is(err, ErrDamaged) {
 				return nil, err
 			}
 			all, hasHole = append(all, b), hasHole || p.Object == hole

@@ -73,7 +73,8 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 		}
 		r.progress.Found(1, estimate)
 		f := file{path: r.from.path, attributes: attributes{mode: 0o600, modified: around.modified}}
-		if f.id, f.size, err = r.put(ctx, outputFormat, r.counted(r.from.output)); err != nil {
+		f.id, f.size, err = r.put(ctx, outputFormat, r.counted(r.from.output))
+		if err != nil {
 			return top, fmt.Errorf("%s: %w", f.path, err)
 		}
 		r.progress.Done(1, 0)
@@ -88,7 +89,8 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 		return top, fmt.Errorf("%s: %w", r.from.path, cause(err))
 	}
 	r.needs.add(h, top)
-	if top.path, r.volume = ".", top.inode.Volume; top.mode.IsDir() {
+	top.path, r.volume = ".", top.inode.Volume
+	if top.mode.IsDir() {
 		return r.tree(ctx, h, top, before)
 	}
 	r.progress.Found(1, r.from.size)
@@ -161,7 +163,8 @@ func (r *reading) batch(ctx context.Context, h handle, folder string, names []st
 		before := former.take(at)
 		read := func() {
 			var err error
-			if files[i], err = r.entry(ctx, h, at, before); err != nil {
+			files[i], err = r.entry(ctx, h, at, before)
+			if err != nil {
 				r.fail(err)
 			}
 		}
@@ -200,7 +203,8 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 	}
 	defer h.close()
 	f, err := h.describe()
-	if f.path = at; f.mode.Type() == fs.ModeSocket || isTemporary(f.name()) {
+	f.path = at
+	if f.mode.Type() == fs.ModeSocket || isTemporary(f.name()) {
 		return file{}, nil
 	}
 	if err == nil {
@@ -275,7 +279,8 @@ func (r *reading) read(ctx context.Context, h handle, f file) (file, error) {
 	if size > 8*blockSize {
 		format.AsyncWrites = min(runtime.NumCPU(), 4)
 	}
-	if f.id, f.size, err = r.put(ctx, format, r.counted(in)); err != nil {
+	f.id, f.size, err = r.put(ctx, format, r.counted(in))
+	if err != nil {
 		return f, err
 	}
 	r.progress.Done(1, 0)
@@ -337,14 +342,16 @@ func (r *reading) putBatches(ctx context.Context, folder file, batches iter.Seq[
 	defer func() { _ = out.Close() }()
 	w := newListingWriter(out)
 	for files := range batches {
-		if w.add(files); w.err != nil {
+		w.add(files)
+		if w.err != nil {
 			break
 		}
 	}
 	if ctx.Err() != nil {
 		return folder, context.Cause(ctx)
 	}
-	if folder.total, err = w.finish(folder); err == nil {
+	folder.total, err = w.finish(folder)
+	if err == nil {
 		folder.id, err = out.Result()
 	}
 	return folder, err

@@ -271,7 +271,8 @@ func TestListsInManyPacks(t *testing.T) {
 	}
 	counted := &requests{Store: b.options.Store}
 	b.options.Store = counted
-	if b.restore(p); counted.whole.Load() > 10*packs {
+	b.restore(p)
+	if counted.whole.Load() > 10*packs {
 		t.Errorf("%d objects were read as a whole", counted.whole.Load())
 	}
 }

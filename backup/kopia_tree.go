@@ -118,7 +118,8 @@ func (e entry) file(path string) file {
 
 // addTo adds the attributes that folders have too.
 func (x extra) addTo(f file) file {
-	if f.extended = x.Xattrs; x.Time != nil {
+	f.extended = x.Xattrs
+	if x.Time != nil {
 		f.modified = time.Unix(x.Time[0], x.Time[1])
 	}
 	return f
@@ -173,7 +174,8 @@ func (w *listingWriter) add(files []file) {
 		case e.Node != "":
 			w.nodes = append(w.nodes, e)
 		default:
-			if w.written++; w.written > 1 {
+			w.written++
+			if w.written > 1 {
 				w.write([]byte(","))
 			}
 			text, _ := json.Marshal(&e)
@@ -299,7 +301,8 @@ func (r *Repository) cursor(ctx context.Context, folder file) *cursor {
 
 func (c *cursor) advance() {
 	f, err, _ := c.next()
-	if c.file, c.err = f, cmp.Or(c.err, err); err != nil {
+	c.file, c.err = f, cmp.Or(c.err, err)
+	if err != nil {
 		c.file = file{}
 	}
 }

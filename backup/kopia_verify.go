@@ -129,7 +129,8 @@ func (v *Verification) readBatch(ctx context.Context, r *Repository, packs map[b
 		return err
 	}
 	err = r.read(ctx, blocks, func(b block, _ []byte, damage error) {
-		if v.progress.Done(0, b.to-b.from); damage != nil {
+		v.progress.Done(0, b.to-b.from)
+		if damage != nil {
 			v.mu.Lock()
 			defer v.mu.Unlock()
 			v.damaged[packedBlock{b.pack, b.id}] = true

@@ -106,7 +106,8 @@ func supersedes(name string, written time.Time, other string, deleted time.Time)
 
 // Repository returns all tampering with the repository. It ignores o.Store and o.Folder.
 func (i Inspector) Repository(ctx context.Context, o Options) (found Inspected, err error) {
-	if found.Index, err = i.Index(ctx); err != nil {
+	found.Index, err = i.Index(ctx)
+	if err != nil {
 		return found, err
 	}
 	parts, err := i.indexParts(ctx)
@@ -114,7 +115,8 @@ func (i Inspector) Repository(ctx context.Context, o Options) (found Inspected, 
 		return found, err
 	}
 	added, err := i.Added(ctx, parts)
-	if found.Index = append(found.Index, added...); err != nil {
+	found.Index = append(found.Index, added...)
+	if err != nil {
 		return found, err
 	}
 	for _, begin := range content.PackBlobIDPrefixes { // before the index is read: a run may free packs meanwhile

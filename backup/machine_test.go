@@ -205,7 +205,8 @@ func TestThinDiskIsRestored(t *testing.T) {
 	b.disk.write(0, 1<<20)
 	b.store(false)
 	b.disk.write(far, cluster)
-	if b.store(false); b.last.Sent > 200_000 {
+	b.store(false)
+	if b.last.Sent > 200_000 {
 		t.Errorf("found %d bytes sent for one block", b.last.Sent)
 	}
 	check(t, verify(t, b.Repository, b.last))
@@ -286,7 +287,8 @@ func TestOverwrittenDiskIsSuspect(t *testing.T) {
 	b.store(false)
 	b.disk.write(0, 1<<20)
 	b.disk.write(100<<20, 2<<20) // new data is no change
-	if b.store(false); b.last.Suspect != nil {
+	b.store(false)
+	if b.last.Suspect != nil {
 		t.Errorf("found the change %+v, expected a good recovery point", b.last.Suspect)
 	}
 	good := b.last
@@ -384,7 +386,8 @@ func TestLostSegment(t *testing.T) {
 	to := t.TempDir()
 	result, err := b.Restore(ctx, b.last, RestoreOptions{To: to}, &counts{})
 	rest, err2 := os.ReadFile(filepath.Join(to, "vda.raw"+Partial))
-	if check(t, err, err2); !slices.Equal(result.Damaged, []string{"vda.raw"}) || !bytes.HasPrefix(rest, b.disk.clusters[0]) {
+	check(t, err, err2)
+	if !slices.Equal(result.Damaged, []string{"vda.raw"}) || !bytes.HasPrefix(rest, b.disk.clusters[0]) {
 		t.Errorf("found %+v, expected the other segments", result)
 	}
 	if err := verify(t, b.Repository, b.last); !errors.Is(err, ErrDamaged) {

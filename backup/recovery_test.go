@@ -253,7 +253,8 @@ type touching struct {
 }
 
 func (t *touching) Done(files, bytes int64) {
-	if t.counts.Done(files, bytes); t.bytes.Load() > t.after {
+	t.counts.Done(files, bytes)
+	if t.bytes.Load() > t.after {
 		t.once.Do(t.change)
 	}
 }
@@ -528,7 +529,8 @@ type requests struct {
 }
 
 func (r *requests) Open(ctx context.Context, key string, at store.Range) (io.ReadCloser, store.Object, error) {
-	if r.opened.Add(1); at.Length == 0 {
+	r.opened.Add(1)
+	if at.Length == 0 {
 		r.whole.Add(1)
 	}
 	return r.Store.Open(ctx, key, at)

@@ -30,7 +30,8 @@ func TestPointOfLaterRelease(t *testing.T) {
 	}
 	p := points[0]
 	p.manifest.Description, p.Format = `{"later":true}`, machineFormat+1
-	if p.describe(); !strings.Contains(p.manifest.Description, `"later":true`) {
+	p.describe()
+	if !strings.Contains(p.manifest.Description, `"later":true`) {
 		t.Errorf("found the note %s, expected the later field", p.manifest.Description)
 	}
 	if err := r.write(t.Context(), func(ctx context.Context, w repo.DirectRepositoryWriter) error {

@@ -99,7 +99,8 @@ func TestComparisonEndsWithItsContext(t *testing.T) {
 		yield(portion{0, 1, []block{{size: 1, id: r.hash([]byte("a"))}}}, nil)
 	}
 	before := r.holds(ctx, h, blocks)
-	if cancel(); !before || r.holds(ctx, h, blocks) {
+	cancel()
+	if !before || r.holds(ctx, h, blocks) {
 		t.Error("expected a match only before the end")
 	}
 }

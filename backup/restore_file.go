@@ -122,7 +122,8 @@ func (n *newFile) write(offset int64, data []byte) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.openTemporary(); n.err == nil {
+	n.openTemporary()
+	if n.err == nil {
 		_, n.err = n.out.WriteAt(data, offset)
 		n.written = max(n.written, offset+int64(len(data)))
 	}
@@ -209,13 +210,15 @@ func (n *newFile) finish(damaged bool) {
 	if n.mode.IsRegular() {
 		n.progress.Done(1, 0)
 	}
-	if n.openTemporary(); n.err == nil && n.written < n.size {
+	n.openTemporary()
+	if n.err == nil && n.written < n.size {
 		n.err = n.out.Truncate(n.size) // it ends with a hole
 	}
 	if n.err == nil && !damaged {
 		n.setAttributes(n.out, n.file)
 	}
-	if n.closeTemporary(); n.err == nil {
+	n.closeTemporary()
+	if n.err == nil {
 		n.err = n.root.in(n.path, func(folder handle, name string) error {
 			if !damaged {
 				return n.place(folder, n.temporary, name)
@@ -235,7 +238,8 @@ func (n *newFile) finish(damaged bool) {
 
 // discard implements sink.
 func (n *newFile) discard() {
-	if n.closeTemporary(); n.temporary != "" {
+	n.closeTemporary()
+	if n.temporary != "" {
 		_ = n.root.in(n.path, func(folder handle, _ string) error { return unix.Unlinkat(folder.fd(), n.temporary, 0) })
 		n.temporary = ""
 	}

@@ -79,7 +79,8 @@ func (h *backupHistory) checkNumbers(t *rapid.T) {
 			if periods[period] || len(periods) == count {
 				continue
 			}
-			if periods[period] = true; !hasPoint(h.kept, p) {
+			periods[period] = true
+			if !hasPoint(h.kept, p) {
 				t.Fatalf("at %s, the last base backup of %s is lost", h.now, period)
 			}
 		}

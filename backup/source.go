@@ -65,7 +65,8 @@ func OpenSource(path string) (Source, error) {
 	}
 	defer func() { _ = f.Close() }()
 	s.path = safepath.RealPath(f)
-	if s.info, err = f.Stat(); err != nil {
+	s.info, err = f.Stat()
+	if err != nil {
 		return s, fmt.Errorf("source is unreadable: %w", err)
 	}
 	if s.info.IsDir() {
@@ -77,7 +78,8 @@ func OpenSource(path string) (Source, error) {
 	if t := s.info.Mode().Type(); t != 0 && t != fs.ModeDevice {
 		return s, fmt.Errorf("source %s: expected a file, a directory or a block device", path)
 	}
-	if s.size, err = f.Seek(0, io.SeekEnd); err == nil && s.size == 0 {
+	s.size, err = f.Seek(0, io.SeekEnd)
+	if err == nil && s.size == 0 {
 		err = ErrEmpty
 	}
 	return s, err

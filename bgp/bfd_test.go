@@ -59,7 +59,8 @@ func TestBFDSession(t *testing.T) {
 		}, time.Second, false, bfd.StateUp},
 	} {
 		p := &bfdPair{node: newBFDSession(interval), router: newBFDSession(interval), now: time.Unix(1, 0)}
-		if p.run(10 * time.Millisecond); p.node.state != bfd.StateUp {
+		p.run(10 * time.Millisecond)
+		if p.node.state != bfd.StateUp {
 			t.Fatalf("the session starts as %v", p.node.state)
 		}
 		tt.change(p)

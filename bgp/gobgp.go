@@ -206,7 +206,8 @@ func (s *server) status() []PeerStatus {
 		}
 		if is.bfd != nil {
 			session, err := is.bfd.state()
-			if status.BFD = session.state.String(); err != nil {
+			status.BFD = session.state.String()
+			if err != nil {
 				status.BFDError = err.Error()
 			}
 		}

@@ -61,7 +61,8 @@ func (r *Replica) retransmitOrders(now time.Time) {
 		if now.Sub(w.begun) > ackRetransmit || len(w.acks) == len(r.order) {
 			continue
 		}
-		if r.scheduleHousekeeping(now); now.Before(w.next) {
+		r.scheduleHousekeeping(now)
+		if now.Before(w.next) {
 			continue
 		}
 		w.every *= 2

@@ -95,7 +95,8 @@ func (r *Replica) loadSigned(stored []*Sealed) error {
 
 // loadAndKeep loads an entry with a new signature, and replaces it on disk.
 func (r *Replica) loadAndKeep(s *Sealed) {
-	if r.load(s); r.holds(s) {
+	r.load(s)
+	if r.holds(s) {
 		r.out.Keep = append(r.out.Keep, s)
 	}
 }

@@ -81,10 +81,12 @@ func (r *Replica) resumeExchange(node policy.NodeID, p *peer, now time.Time) {
 	if s == nil {
 		return
 	}
-	if r.scheduleHousekeeping(now); now.Before(s.again) {
+	r.scheduleHousekeeping(now)
+	if now.Before(s.again) {
 		return
 	}
-	if s.timeout *= 2; s.timeout > maxTimeout || !r.live(p, now) {
+	s.timeout *= 2
+	if s.timeout > maxTimeout || !r.live(p, now) {
 		p.out = nil
 		p.retry = now.Add(r.jitter(retryLeast, retryMost))
 		return

@@ -132,7 +132,8 @@ func TestExchangeCopesWithLossAndReordering(t *testing.T) {
 			g.write(n, e)
 			g.run(time.Duration(g.rand.IntN(50)) * time.Millisecond)
 		}
-		if g.until(2*time.Minute, g.agree); !g.agree() {
+		g.until(2*time.Minute, g.agree)
+		if !g.agree() {
 			rt.Fatalf("no agreement with %d %% loss", loss)
 		}
 	})

@@ -88,7 +88,8 @@ func TestFuzzCorporaAreOfThisFormat(t *testing.T) {
 		}
 		seen := map[uint8]int{}
 		for _, s := range samplePackets(t) {
-			if seen[s.kind]++; seen[s.kind] <= 3 {
+			seen[s.kind]++
+			if seen[s.kind] <= 3 {
 				write("FuzzReceive", fmt.Sprintf("type-%d-%d", s.kind, seen[s.kind]), fmt.Sprintf("byte('\\x%02x')", s.kind), fmt.Sprintf("[]byte(%q)", s.body))
 			}
 		}

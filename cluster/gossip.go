@@ -126,7 +126,8 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.keys, err = memberlist.NewKeyring(keys, keys[0]); err != nil {
+	g.keys, err = memberlist.NewKeyring(keys, keys[0])
+	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
 	g.streamKeys.Store(&keys)
@@ -147,7 +148,8 @@ func NewGossip(cfg GossipConfig) (*Gossip, error) {
 	if cfg.tune != nil {
 		cfg.tune(list)
 	}
-	if g.list, err = memberlist.Create(list); err != nil {
+	g.list, err = memberlist.Create(list)
+	if err != nil {
 		transport.Shutdown()
 		return nil, fmt.Errorf("gossip: %w", err)
 	}

@@ -53,7 +53,8 @@ func (r *Replica) put(s *Sealed) {
 func (r *Replica) unindex(held *Sealed) {
 	r.tree.remove(itemOf(held))
 	r.quota.remove(held)
-	if r.authors[held.Entry.Stamp.Node]--; r.authors[held.Entry.Stamp.Node] == 0 {
+	r.authors[held.Entry.Stamp.Node]--
+	if r.authors[held.Entry.Stamp.Node] == 0 {
 		delete(r.authors, held.Entry.Stamp.Node)
 	}
 }

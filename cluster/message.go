@@ -121,7 +121,8 @@ func (d *Decoder) decode(packet []byte) (m Message, err error) {
 		return m, fmt.Errorf("its sender has the name of this node")
 	}
 	var from origin
-	if copy(from[:], r.take(len(from), "origin")); r.err != nil {
+	copy(from[:], r.take(len(from), "origin"))
+	if r.err != nil {
 		return m, r.err
 	}
 	if err := m.ring.checkOrigin(m.From, from); err != nil {

@@ -230,7 +230,8 @@ func TestQuota(t *testing.T) {
 		if q.check(s, s, 1024, false) != nil || q.check(of("b", kind), nil, 1024, false) != nil || q.check(of("a", policy.KindDrain), nil, 1024, false) != nil {
 			t.Errorf("%s: a full quota keeps out a new version, another author or another kind", kind)
 		}
-		if q.remove(s); q.check(s, nil, 1024, false) != nil {
+		q.remove(s)
+		if q.check(s, nil, 1024, false) != nil {
 			t.Errorf("%s: a removed entry leaves no room", kind)
 		}
 	}

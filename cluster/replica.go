@@ -175,7 +175,8 @@ func New(cfg Config, stored []*Sealed, now time.Time) (*Replica, Out, error) {
 	if err := r.configure(cfg); err != nil {
 		return nil, Out{}, err
 	}
-	if r.rand = cfg.Rand; r.rand == nil {
+	r.rand = cfg.Rand
+	if r.rand == nil {
 		r.rand = rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 	}
 	if err := r.loadSigned(stored); err != nil {

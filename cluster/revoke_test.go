@@ -21,7 +21,8 @@ func (g *rig) rekey(id policy.NodeID, seed int) {
 	g.members = maps.Clone(g.members)
 	m := g.members[id]
 	m.PublicKey, g.keys[id] = publicOf(seed), keyOf(seed)
-	if g.members[id] = m; seed == 0 {
+	g.members[id] = m
+	if seed == 0 {
 		delete(g.members, id)
 	}
 	delete(g.nodes, id)
@@ -64,7 +65,8 @@ func (g *rig) wantDrains(want string, ids ...policy.NodeID) {
 					found = append(found, s.Entry.Key+" "+string(s.Entry.Stamp.Node))
 				}
 			}
-			if slices.Sort(found); strings.Join(found, ", ") != want {
+			slices.Sort(found)
+			if strings.Join(found, ", ") != want {
 				g.t.Errorf("%s of %s: found the drains %q, expected %q", place, id, found, want)
 			}
 		}
@@ -235,7 +237,8 @@ func TestAHostileNodeNeitherRevokesAListedKeyNorLiftsARevocation(t *testing.T) {
 		t.Errorf("found the notes %v, expected three refusals", notes)
 	}
 	g.rekey("n2", 8)
-	if g.reload("n1"); a.r.holds(future) {
+	g.reload("n1")
+	if a.r.holds(future) {
 		t.Error("the revocation of a key has outlasted its entry into the configuration")
 	}
 }
@@ -313,7 +316,8 @@ func TestTheRevocationsOfAThiefAreLimitedAndShown(t *testing.T) {
 	if stored < 300 || stored > 450 {
 		t.Errorf("found %d revocations, expected about 400", stored)
 	}
-	if a.r.addRevocation(flood[0]); a.r.revoking {
+	a.r.addRevocation(flood[0])
+	if a.r.revoking {
 		t.Error("a repeated revocation reads all entries again")
 	}
 	g.rekey("n3", 0)

@@ -203,7 +203,8 @@ func readLeaf(r *reader) *Sealed {
 		return s
 	}
 	var err error
-	if s.Entry, s.rule, s.later, err = decodeLeaf(s.leaf); err != nil {
+	s.Entry, s.rule, s.later, err = decodeLeaf(s.leaf)
+	if err != nil {
 		r.fail("%w", err)
 		return s
 	}

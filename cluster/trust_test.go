@@ -47,7 +47,8 @@ func TestForgedEntriesAreRefused(t *testing.T) {
 		}
 	}
 	other := sealedIn(t, "another cluster", 1, policy.Entry{Kind: policy.KindDrain, Key: "site/s2", Stamp: policy.Stamp{Wall: 9, Node: "n1"}})
-	if g.inject("n2", g.ring().singlesPacket("n1", other, false)); len(b.notes(NoteRefused)) == 0 || len(b.out.Keep) > 0 {
+	g.inject("n2", g.ring().singlesPacket("n1", other, false))
+	if len(b.notes(NoteRefused)) == 0 || len(b.out.Keep) > 0 {
 		t.Error("an entry of another cluster is taken in")
 	}
 }

@@ -116,7 +116,8 @@ func readTurn(r *reader) (t turn) {
 			r.fail("sums below the deepest prefix")
 		}
 		for i := range s.kids {
-			if s.kids[i].count = int(r.uvarint(1<<40, "entries")); s.kids[i].count > 0 {
+			s.kids[i].count = int(r.uvarint(1<<40, "entries"))
+			if s.kids[i].count > 0 {
 				s.kids[i].sum = r.u64("sum")
 			}
 		}
@@ -141,7 +142,8 @@ func readTurn(r *reader) (t turn) {
 }
 
 func readPrefix(r *reader) (p prefix) {
-	if p.depth = int(r.u8("depth")); p.depth > maxDepth {
+	p.depth = int(r.u8("depth"))
+	if p.depth > maxDepth {
 		r.fail("depth %d, %d at most expected", p.depth, maxDepth)
 	}
 	p.bits = r.u64("prefix")

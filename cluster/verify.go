@@ -99,7 +99,8 @@ func verifyChain(chain string, list []policy.Entry) Verdict {
 		if err != nil {
 			v.breakAt(recordNumber(e), "it can't be read: %v", err)
 		}
-		if records[i] = rec; rec.Cut != nil {
+		records[i] = rec
+		if rec.Cut != nil {
 			v.Cut = rec.Cut
 		}
 		v.addSigners(e, rec)

@@ -43,7 +43,8 @@ func readVote(r *reader) (v voteBody) {
 	v.held = total{int(r.uvarint(1<<40, "entries held")), r.u64("sum")}
 	v.sent = time.UnixMilli(int64(r.u64("time of the vote")))
 	v.trusted = r.u8("clock is trusted") != 0
-	if v.whole = r.u8("vote follows") != 0; v.whole {
+	v.whole = r.u8("vote follows") != 0
+	if v.whole {
 		v.value = r.bytes(maxVote, "vote")
 		if r.err == nil && voteHash(v.value) != v.hash {
 			r.fail("the vote is not what its hash names")

@@ -157,7 +157,8 @@ func inOrder(tableA, whereA, tableB, whereB string) int {
 }
 
 func (c *comparison) run(ctx context.Context) (err error) {
-	if c.primary, err = c.config.writablePrimary(ctx); err != nil {
+	c.primary, err = c.config.writablePrimary(ctx)
+	if err != nil {
 		return err
 	}
 	c.result.Primary = c.primary.Site
@@ -165,7 +166,8 @@ func (c *comparison) run(ctx context.Context) (err error) {
 	if i < 0 {
 		return fmt.Errorf("there is no member at %s with an address or a compare_dsn_file", c.result.Replica)
 	}
-	switch c.replica = c.config.Members[i]; {
+	c.replica = c.config.Members[i]
+	switch {
 	case c.replica.Site == c.primary.Site:
 		return fmt.Errorf("the member at %s is the primary, expected a replica", c.replica.Site)
 	case c.replica.RestoreOnly:

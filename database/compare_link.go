@@ -62,7 +62,8 @@ func (s *side) query(ctx context.Context, text string) ([]row, error) {
 	for attempt := 1; ; attempt++ {
 		limited, cancel := context.WithTimeout(ctx, statementLimit+loginLimit)
 		rows, err := s.session.query(limited, text)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return rows, nil
 		}
 		if attempt == statementAttempts || !s.conflicted(err) {

@@ -44,7 +44,8 @@ func (c *comparison) compareRows(ctx context.Context, links []*link, t *table) e
 	var all supervise.WaitGroup
 	for i, l := range links {
 		all.Go(ctx, func() { // an error does not cancel the others, because that would close their sessions
-			if errs[i] = s.work(ctx, l); errs[i] != nil {
+			errs[i] = s.work(ctx, l)
+			if errs[i] != nil {
 				s.change(func() { s.ended = true })
 			}
 		})
@@ -53,7 +54,8 @@ func (c *comparison) compareRows(ctx context.Context, links []*link, t *table) e
 	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
 		return errs[i]
 	}
-	if c.result.Tables++; s.abandoned {
+	c.result.Tables++
+	if s.abandoned {
 		c.omit(Omission{Table: t.name, Reason: fmt.Sprintf("the remaining rows, after %d differences", s.differences)})
 	}
 	return nil
@@ -102,7 +104,8 @@ func (s *scan) nextRange(ctx context.Context, l *link) (r keyRange, more bool, e
 	if s.ended {
 		return r, false, nil
 	}
-	if r.after = s.after; len(s.table.key) > 0 {
+	r.after = s.after
+	if len(s.table.key) > 0 {
 		r.last, err = l.primary.bound(ctx, s.table, r.after, s.size)
 	}
 	if r.last == r.after { // the key does not survive its conversion to text, so one range has the rest

@@ -42,7 +42,8 @@ type failingStatements struct {
 }
 
 func (s *failingStatements) query(context.Context, string) ([]row, error) {
-	if s.failures--; s.failures >= 0 {
+	s.failures--
+	if s.failures >= 0 {
 		return nil, &pgconn.PgError{SeverityUnlocalized: "ERROR", Code: s.code}
 	}
 	return nil, nil

@@ -72,7 +72,8 @@ func ReadCredentials(file string) (Credentials, error) {
 		default:
 			problem = "expected monitor, admin, backup, replication or compare with a user and a password, or options or replication_options"
 		}
-		if seen[key] = true; problem != "" {
+		seen[key] = true
+		if problem != "" {
 			return Credentials{}, &Error{InvalidDSN, fmt.Errorf("%s:%d: %s", file, i+1, problem)}
 		}
 	}

@@ -269,7 +269,8 @@ func mariaState(ctx context.Context, s session, sources []row) (State, error) {
 		return state, nil
 	}
 	state := State{Role: Replica, ReadOnly: positions["closed"] == "1", Written: written, Confirms: status["Rpl_semi_sync_slave_status"] == "ON"}
-	if state.Applied, err = parseGTIDs(positions["applied"]); err != nil {
+	state.Applied, err = parseGTIDs(positions["applied"])
+	if err != nil {
 		return State{}, err
 	}
 	received := positions["applied"] // Gtid_IO_Pos is empty until the replica has connected

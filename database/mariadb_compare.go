@@ -101,7 +101,8 @@ const largestUndivided = 1_000_000
 func mariaTable(quoted string, r row, columns, keys []row) *table {
 	t := &table{name: r["s"] + "." + r["t"], quoted: quoted, from: quoted, columns: words.Each(columns, mariaColumn)}
 	t.estimate, _ = strconv.ParseInt(r["estimate"], 10, 64)
-	if t.chooseKey(keys); len(t.key) == 0 && t.estimate > largestUndivided {
+	t.chooseKey(keys)
+	if len(t.key) == 0 && t.estimate > largestUndivided {
 		t.skipped = "it is large, and has no key that divides it into ranges"
 	}
 	if slices.Contains([]string{"FEDERATED", "CONNECT", "SPIDER", "SPHINX", "BLACKHOLE", "MRG_MyISAM"}, r["engine"]) {

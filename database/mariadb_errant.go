@@ -67,7 +67,8 @@ func (c mariaControl) history(ctx context.Context) (Position, error) {
 		return nil, err
 	}
 	h := gtidHistory{server: r["server"]}
-	if h.last, err = parseBinlogState(r["state"]); err != nil {
+	h.last, err = parseBinlogState(r["state"])
+	if err != nil {
 		return nil, err
 	}
 	h.start, err = parseGTIDs(r["start"])

@@ -83,7 +83,8 @@ func (c mariaControl) pair(ctx context.Context) (PairState, error) {
 		obstacles = append(obstacles, mariaLossy)
 	}
 	state := PairState{Waits: r["forever"] == "1" && r["lossless"] == "1", Confirmed: r["confirmed"], Started: r["started"], Obstacles: obstacles}
-	if state.Waiting, err = strconv.Atoi(r["waiting"]); err != nil {
+	state.Waiting, err = strconv.Atoi(r["waiting"])
+	if err != nil {
 		return PairState{}, err
 	}
 	role, err := one(c.query(ctx, mariaInPair))

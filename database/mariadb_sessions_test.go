@@ -13,7 +13,8 @@ func TestMariaSessions(t *testing.T) {
 	if n := len(all.clients("pharos_admin")); n != 2 || all.diskFull() {
 		t.Errorf("found %d clients, and a full disk without a queue: %v", n, all.diskFull())
 	}
-	if all[4]["Time"] = "1"; !all.diskFull() {
+	all[4]["Time"] = "1"
+	if !all.diskFull() {
 		t.Error("commits queue behind a session that waits for space, but the disk is not full")
 	}
 }

@@ -93,7 +93,8 @@ func dialPostgreSQL(ctx context.Context, cfg *pgconn.Config) (*pgSession, error)
 	cfg.RuntimeParams["application_name"] = "pharos"
 	s := &pgSession{cut: cut}
 	var err error
-	if s.conn, err = pgconn.ConnectConfig(ctx, cfg); err != nil {
+	s.conn, err = pgconn.ConnectConfig(ctx, cfg)
+	if err != nil {
 		cut()
 		// PgBouncer rejects the settings of the session. A server would also send the severity in English.
 		if e, is := errors.AsType[*pgconn.PgError](err); is && e.Code == "08P01" && e.SeverityUnlocalized == "" {
@@ -229,7 +230,8 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 		return State{}, err
 	}
 	state := State{Role: Primary, ReadOnly: r["closed"] == "t", Required: required}
-	if state.Written, err = walPosition(uint32(timeline), r["written"]); err != nil {
+	state.Written, err = walPosition(uint32(timeline), r["written"])
+	if err != nil {
 		return State{}, err
 	}
 	rows, err := s.query(ctx, pgStandbys)
@@ -256,10 +258,12 @@ func pgReplica(r row) (State, error) {
 		return State{}, err
 	}
 	state := State{Role: Replica, ReadOnly: true, Name: standbyName(r["conninfo"], r["cluster"])}
-	if state.Received, err = walPosition(uint32(timeline), r["received"]); err != nil {
+	state.Received, err = walPosition(uint32(timeline), r["received"])
+	if err != nil {
 		return State{}, err
 	}
-	if state.Applied, err = walPosition(uint32(timeline), r["applied"]); err != nil {
+	state.Applied, err = walPosition(uint32(timeline), r["applied"])
+	if err != nil {
 		return State{}, err
 	}
 	switch {

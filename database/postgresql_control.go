@@ -239,7 +239,8 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 			next.Received = WAL{max(received.Timeline, uint32(newest)), received.LSN}
 		}
 	}
-	if next.Clients, err = strconv.Atoi(r["clients"]); err != nil {
+	next.Clients, err = strconv.Atoi(r["clients"])
+	if err != nil {
 		return Condition{}, err
 	}
 	next.Open = state.Role == Primary && r["closed"] == "f"

@@ -143,7 +143,8 @@ func urlSettings(text string) ([]setting, error) {
 	}
 	for i, s := range all {
 		var err error
-		if all[i].value, err = url.PathUnescape(s.value); err != nil {
+		all[i].value, err = url.PathUnescape(s.value)
+		if err != nil {
 			return nil, errPostgreSQLURL
 		}
 	}

@@ -37,7 +37,8 @@ func (k key) compare(o key) int {
 }
 
 func (k key) next() key {
-	if k.lo++; k.lo == 0 {
+	k.lo++
+	if k.lo == 0 {
 		k.hi++
 	}
 	return k

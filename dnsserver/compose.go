@@ -192,7 +192,8 @@ func (c *composer) absent(v *view, s *steered, qtype uint16) {
 
 // putSOA adds the zone's SOA record with the serial that is served.
 func (c *composer) putSOA(s section, z *zoneAnswers, ttl uint32) {
-	if c.out.soa = c.putUnsigned(s, z.apex, ttl, z.zone.SOA()); c.out.soa {
+	c.out.soa = c.putUnsigned(s, z.apex, ttl, z.zone.SOA())
+	if c.out.soa {
 		z.putSerial(c.msg.buf)
 	}
 }

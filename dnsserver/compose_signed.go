@@ -43,7 +43,8 @@ func (c *composer) putSigned(s section, owner []byte, set signedSet) bool {
 // putSignedSOA answers with the SOA record.
 func (c *composer) putSignedSOA(z *zoneAnswers, ttl uint32) {
 	b, records := c.origin(z).appendSOA(c.msg.buf, ttl)
-	if c.out.soa = len(b) <= c.msg.limit; c.out.soa {
+	c.out.soa = len(b) <= c.msg.limit
+	if c.out.soa {
 		c.msg.buf = b
 		c.msg.count[answerSection] += uint16(records)
 	} else {
@@ -58,7 +59,8 @@ func (c *composer) putNSEC(v *view, z *zoneAnswers, qtype uint16) bool {
 	owner := c.out.at.bytes()
 	source := c.source(owner)
 	var l link
-	if l.find(origin{zoneAnswers: z}, source); !bytes.Equal(l.records.Owner, source) {
+	l.find(origin{zoneAnswers: z}, source)
+	if !bytes.Equal(l.records.Owner, source) {
 		return false
 	}
 	set := *c.proof.resolve(v, &l)

@@ -54,7 +54,8 @@ func askBoth(v *view, packet []byte, via transport, from netip.Addr, turn uint64
 	r.q.from = &sa
 	if r.q.read(buf, len(packet), via, v.set.udpSize) && r.q.qclass == dns.ClassINET && !isRare(r.q.qtype) {
 		var n int
-		if n, a.fastOK = r.fast(v, buf); a.fastOK {
+		n, a.fastOK = r.fast(v, buf)
+		if a.fastOK {
 			a.fast = buf[:n]
 		}
 	}

@@ -52,7 +52,8 @@ func (s *slowPath) read(q *question, buf []byte, n int) (x sections, ok bool) {
 		x.opt = append([]byte(nil), buf[start:off]...)
 	}
 	// Windows DNS can append "MS" to a request for a transfer (its setting AppendMsZoneTransferTag).
-	if x.end = off; off != n && (off+2 != n || !isTransfer(q.qtype)) {
+	x.end = off
+	if off != n && (off+2 != n || !isTransfer(q.qtype)) {
 		return x, false
 	}
 	if before+extra == 0 || before+extra == 1 && x.opt != nil {

@@ -62,7 +62,8 @@ func openOnce(at netip.AddrPort, cfg Config, alone bool) (*listener, error) {
 	}
 	bound := netip.AddrPortFrom(at.Addr(), uint16(ln.Addr().(*net.TCPAddr).Port))
 	l := &listener{at: at, bound: bound, tcp: &tcpListener{Listener: ln, stop: make(chan struct{}), done: make(chan struct{})}}
-	if l.udp, err = openGroup(bound, cfg, alone); err != nil {
+	l.udp, err = openGroup(bound, cfg, alone)
+	if err != nil {
 		ln.Close()
 		return nil, err
 	}

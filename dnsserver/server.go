@@ -290,7 +290,8 @@ func (s *Server) relisten(cfg Config) error {
 	groups := make([]*udpGroup, len(all)) // with another number of threads
 	for i, l := range all {
 		if was[l] && len(l.udp.fds) != cfg.Threads {
-			if groups[i], err = openGroup(l.bound, cfg, false); err != nil {
+			groups[i], err = openGroup(l.bound, cfg, false)
+			if err != nil {
 				s.abandon(all, was, groups)
 				return err
 			}

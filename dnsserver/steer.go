@@ -64,7 +64,8 @@ func compileSteered(wire []byte, zone *zoneAnswers, a *policy.Answer, c *counter
 	s := &steered{wire: wire, zone: zone, from: a, fail: true, negTTL: zone.negTTL}
 	if a != nil {
 		s.fail, s.negTTL, s.pickBy, s.turn = a.Fail || len(a.Choices) == 0, min(a.NegTTL, zone.negTTL), a.PickBy, c.turn(wire)
-		if s.choices = s.only[:]; len(a.Choices) != 1 {
+		s.choices = s.only[:]
+		if len(a.Choices) != 1 {
 			s.choices = make([]choice, len(a.Choices))
 		}
 		for i := range a.Choices {

@@ -136,7 +136,8 @@ func (t *tcpServer) forget(c *tcpConn) {
 		return
 	}
 	delete(t.conns, c)
-	if t.sources[c.source]--; t.sources[c.source] == 0 {
+	t.sources[c.source]--
+	if t.sources[c.source] == 0 {
 		delete(t.sources, c.source)
 	}
 }

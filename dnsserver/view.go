@@ -296,7 +296,8 @@ func (x *specials) fill() {
 // own zone was right already.
 func (v *view) settleAlias(c *composer, n *name, z *zoneAnswers, l loose) (s special, ok bool) {
 	if l.target != nil {
-		if n.set(l.target); v.find(n, dns.TypeA) == nil {
+		n.set(l.target)
+		if v.find(n, dns.TypeA) == nil {
 			return s, false
 		}
 	}
@@ -309,7 +310,8 @@ func (v *view) settleAlias(c *composer, n *name, z *zoneAnswers, l loose) (s spe
 		return s, true
 	}
 	var end *special
-	if s.alias, end = v.composeAlias(c, n, false); end != nil {
+	s.alias, end = v.composeAlias(c, n, false)
+	if end != nil {
 		s.zone, s.end = end.zone, end.end
 		s.alias.signed, _ = v.composeAlias(c, n, true)
 	}
@@ -393,7 +395,8 @@ func (v *view) next(d Data, yield func()) *view {
 	regrouped := !sameGroups(groups, v.data.Revision)
 	w.steered, w.unsigned = v.compileAnswers(w.special, answers, regrouped)
 	w.linkSteered()
-	if w.groups = v.groups; w.groups == nil || regrouped {
+	w.groups = v.groups
+	if w.groups == nil || regrouped {
 		w.groups = newClassifier(groups)
 	}
 	return w
@@ -479,7 +482,8 @@ func (v *view) compileAnswers(x *specials, answers map[string]*policy.Answer, re
 		case sameZone && at.zone.signer != nil && s.hasDecision():
 			all[i], unsigned[i], changed = s, compileSteered(at.wire, at.zone, a, v.counters), append(changed, i)
 		default:
-			if all[i] = compileSteered(at.wire, at.zone, a, v.counters); at.zone.signer != nil {
+			all[i] = compileSteered(at.wire, at.zone, a, v.counters)
+			if at.zone.signer != nil {
 				all[i].sign(s)
 			}
 		}

@@ -91,7 +91,8 @@ func (x *execution) rehearse(ctx context.Context) {
 		if err == nil {
 			evidence, err = step(ctx)
 		}
-		if x.endStep(evidence, cmp.Or(context.Cause(ctx), err)); x.run.Drill.Result != "" {
+		x.endStep(evidence, cmp.Or(context.Cause(ctx), err))
+		if x.run.Drill.Result != "" {
 			return
 		}
 	}
@@ -120,7 +121,8 @@ func (x *execution) endStep(evidence string, err error) {
 // decide sets the result: passed if err is nil.
 func (x *execution) decide(err error) {
 	d := x.run.Drill
-	if d.Result, d.Decided = plan.Done, time.Now(); err != nil {
+	d.Result, d.Decided = plan.Done, time.Now()
+	if err != nil {
 		d.Result, x.run.Problem = plan.DrillFailed, printable(err.Error())
 	}
 	if _, is := errors.AsType[canceled](err); is {

@@ -126,7 +126,8 @@ func runChecks(ctx context.Context, services []Service) (map[policy.TargetID]str
 		if left[o.Target] > 0 && o.Outcome != policy.Success {
 			reasons[o.Target], left[o.Target] = o.Reason+" ", 0 // never empty
 		}
-		if left[o.Target]--; left[o.Target] <= 0 {
+		left[o.Target]--
+		if left[o.Target] <= 0 {
 			delete(left, o.Target)
 		}
 		if len(left) == 0 {

@@ -129,7 +129,8 @@ func (c Config) markForeign(r plan.Run, command policy.Entry) plan.Run {
 		return r
 	}
 	r.Drill = new(*r.Drill)
-	if r.Drill.Foreign = foreign; foreign && r.Owner != c.Node && !r.State.Final() && aborts(command) {
+	r.Drill.Foreign = foreign
+	if foreign && r.Owner != c.Node && !r.State.Final() && aborts(command) {
 		r.Drill.Result, r.Drill.KeptUntil = plan.DrillCanceled, time.Time{}
 		r.State, r.Ended = plan.DrillCanceled, command.Stamp.Time()
 		r.Problem = fmt.Sprintf("ended by %s. %s has not confirmed that: delete %s there", command.Author, r.Owner, Folder(r))

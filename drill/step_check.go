@@ -53,12 +53,14 @@ func (x *execution) timedOut() error {
 func (x *execution) choose(ctx context.Context) (err error) {
 	for _, name := range x.plan.Restorable {
 		r := &restore{}
-		if r.dataset, err = x.cluster.Dataset(name); err != nil {
+		r.dataset, err = x.cluster.Dataset(name)
+		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(x.plan.Databases, func(d Database) bool { return d.Dataset == name }); i >= 0 {
 			r.database = &x.plan.Databases[i]
-			if r.address, err = r.database.address(ctx); err != nil {
+			r.address, err = r.database.address(ctx)
+			if err != nil {
 				return fmt.Errorf("the address of %s at %s is not known: %w", r.database.Name, x.plan.To, err)
 			}
 		}

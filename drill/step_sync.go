@@ -166,7 +166,8 @@ func (x *execution) describe(data []plan.DrillData) (evidence []string) {
 		warnings := slices.DeleteFunc(slices.Insert(data[i].Warnings, 0, r.choice.Warning), func(w string) bool { return w == "" })
 		data[i].Warnings = words.Each(warnings[:min(len(warnings), maxWarnings)], func(w string) string { return fmt.Sprintf("%.300s", printable(w)) })
 	}
-	if d.Data = data; len(parts) > 0 {
+	d.Data = data
+	if len(parts) > 0 {
 		evidence = []string{"restored: " + strings.Join(parts, ", ")}
 	} else if len(x.plan.Copies) == 0 {
 		evidence = []string{"the plan has no data to restore"}

@@ -146,7 +146,8 @@ func (x *execution) awaitHealth(ctx context.Context, services []Service, timeout
 		round, cancel := context.WithTimeoutCause(ctx, x.plan.Timeout+request.longest(), x.timedOut())
 		failed = nil
 		err = x.box.Call(round, callHealth, request, &failed)
-		if cancel(); err == nil && (len(failed) == 0 || time.Now().After(end) || !supervise.Sleep(ctx, checkPause)) {
+		cancel()
+		if err == nil && (len(failed) == 0 || time.Now().After(end) || !supervise.Sleep(ctx, checkPause)) {
 			return failed
 		}
 	}

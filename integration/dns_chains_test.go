@@ -32,7 +32,8 @@ func TestChainsLikePeers(t *testing.T) {
 			t.Fatal(err)
 		}
 		var err error
-		if parsed[i], _, err = zones.ParseFile(z.origin, file, zones.Options{}); err != nil {
+		parsed[i], _, err = zones.ParseFile(z.origin, file, zones.Options{})
+		if err != nil {
 			t.Fatalf("%v\n%s", err, z.text)
 		}
 		all[i], files[i] = z, zoneFile{z.origin, file}

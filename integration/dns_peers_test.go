@@ -117,7 +117,8 @@ func (p *dnsPeer) ask(name string, qtype uint16) *dns.Msg {
 	for try := 1; ; try++ {
 		var err error
 		if p.conn == nil {
-			if p.conn, err = c.Dial(p.at.String()); err != nil {
+			p.conn, err = c.Dial(p.at.String())
+			if err != nil {
 				p.t.Fatal(err)
 			}
 			p.t.Cleanup(func() { p.conn.Close() })

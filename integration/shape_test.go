@@ -43,6 +43,13 @@ func TestMechanismsHaveOneOwner(t *testing.T) {
 	}
 }
 
+// A change in the header of an if or a switch is easy to miss, because a reader looks for the condition there.
+func TestHeadersChangeNoFields(t *testing.T) {
+	for _, line := range readProgram(t).find(hidesChange) {
+		t.Errorf("%s: found a change or a call in the header, expected a statement of its own", line)
+	}
+}
+
 // setsAside is a file that only renames damaged data to keep it.
 const setsAside = "internal/disk/disk.go"
 
@@ -192,6 +199,30 @@ func sets(field, value string) func(ast.Node) bool {
 		pair, is := n.(*ast.KeyValueExpr)
 		return is && names(field)(pair.Key) && mentions(value)(pair.Value)
 	}
+}
+
+// hidesChange matches an if or a switch whose first statement does more than assign to variables.
+func hidesChange(n ast.Node) bool {
+	var first ast.Stmt
+	switch n := n.(type) {
+	case *ast.IfStmt:
+		first = n.Init
+	case *ast.SwitchStmt:
+		first = n.Init
+	}
+	var changed []ast.Expr
+	switch s := first.(type) {
+	case *ast.ExprStmt:
+		return true
+	case *ast.IncDecStmt:
+		changed = []ast.Expr{s.X}
+	case *ast.AssignStmt:
+		changed = s.Lhs
+	}
+	return slices.ContainsFunc(changed, func(e ast.Expr) bool {
+		_, isVariable := e.(*ast.Ident)
+		return !isVariable
+	})
 }
 
 // isSleepFunction matches a function that gets a context and a duration, and waits for a

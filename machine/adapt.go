@@ -38,7 +38,8 @@ func (h Host) adapt(d *libvirtxml.Domain, wanted *Firmware, at Place) (changes [
 		if !found {
 			return nil, errors.New(wanted.lack())
 		}
-		if f.use(d); f.Code != wanted.Code {
+		f.use(d)
+		if f.Code != wanted.Code {
 			changes = append(changes, wanted.replacedBy(f))
 		}
 	}

@@ -138,7 +138,8 @@ func (b *backup) read(ctx context.Context, base Base, store func(context.Context
 		return err
 	}
 	snapshot := &Snapshot{source: b.Source, machine: b.machine, Freeze: Freeze{Cause: cause}}
-	if snapshot.Definition, err = b.machine.definitionWith(live, b.SkipDisks); err != nil {
+	snapshot.Definition, err = b.machine.definitionWith(live, b.SkipDisks)
+	if err != nil {
 		return err
 	}
 	tracked, err := b.chooseDisks(snapshot, storedDisks(live, b.SkipDisks), base)
@@ -147,7 +148,8 @@ func (b *backup) read(ctx context.Context, base Base, store func(context.Context
 	}
 	begin := func() (err error) {
 		snapshot.Time = time.Now()
-		if snapshot.Variables, err = readVariables(live); err != nil {
+		snapshot.Variables, err = readVariables(live)
+		if err != nil {
 			return err
 		}
 		if err = b.machine.beginBackup(b.jobXML(snapshot.Disks, base), checkpointXML(snapshot.Base.Checkpoint, tracked...)); err != nil {
@@ -172,7 +174,8 @@ func (b *backup) read(ctx context.Context, base Base, store func(context.Context
 // activate gives the machine a process if it has none. It returns the definition of the process, and the reason why a
 // guest that was not shut down can't be frozen.
 func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
-	if b.machine, err = b.hypervisor.Machine(b.Name); err != nil {
+	b.machine, err = b.hypervisor.Machine(b.Name)
+	if err != nil {
 		return nil, "", err
 	}
 	presence, err := b.machine.presence()
@@ -275,7 +278,8 @@ func (b *backup) jobXML(disks []SnapshotDisk, base Base) string {
 			Name: d.Device, Backup: "yes", BackupMode: "full",
 			Scratch: &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: w.scratch(d.Device)}},
 		}
-		if disk.ExportBitmap = d.bitmap(); disk.ExportBitmap != "" {
+		disk.ExportBitmap = d.bitmap()
+		if disk.ExportBitmap != "" {
 			disk.BackupMode, disk.Incremental = "incremental", base.Checkpoint
 		}
 		pull.Disks.Disks = append(pull.Disks.Disks, disk)
@@ -301,7 +305,8 @@ func (b *backup) serve(ctx context.Context, s *Snapshot, store func(context.Cont
 	})
 	for i := range s.Disks {
 		d := &s.Disks[i]
-		if d.Client, err = nbd.Dial(ctx, b.workspace().socket(), d.Device, d.bitmap()); err != nil {
+		d.Client, err = nbd.Dial(ctx, b.workspace().socket(), d.Device, d.bitmap())
+		if err != nil {
 			return fmt.Errorf("disk %s: %w", d.Device, err)
 		}
 		defer func() { _ = d.Close() }()

@@ -79,7 +79,8 @@ func (m Machine) BackupLimits(skip []string) (l Limits, err error) {
 	if err != nil {
 		return l, err
 	}
-	if l.Snapshots, err = m.snapshots(); err != nil {
+	l.Snapshots, err = m.snapshots()
+	if err != nil {
 		return l, err
 	}
 	l.Checkpoints = map[string]string{}

@@ -86,7 +86,8 @@ func (c Clone) copyDisks(ctx context.Context, h *Hypervisor, holder *libvirtxml.
 	}
 	for supervise.Sleep(ctx, watchInterval) {
 		state, err := export.Copy(h, c.Name, CopyOptions{Volumes: volumes, Start: true, Fenced: true})
-		switch c.Progress(state); {
+		c.Progress(state)
+		switch {
 		case err != nil:
 			return err
 		case state.State == CopyLocal:

@@ -80,7 +80,8 @@ func (e *Export) Copy(h *Hypervisor, name string, o CopyOptions) (Copy, error) {
 	}
 	remote := e.serves(live)
 	c, resumable := e.condition(remote)
-	if c.Paused = state == Stalled; c.Paused && resumable && !o.Fenced {
+	c.Paused = state == Stalled
+	if c.Paused && resumable && !o.Fenced {
 		e.locked(func() { e.interrupted = false })
 		err = m.Resume()
 	}
@@ -163,7 +164,8 @@ func (e *Export) advance(m Machine, live *libvirtxml.Domain, remote []string, c 
 		if err != nil {
 			return err
 		}
-		if e.done[disk] = max(e.done[disk], done); !found {
+		e.done[disk] = max(e.done[disk], done)
+		if !found {
 			idle = append(idle, disk)
 		}
 	}
@@ -239,7 +241,8 @@ func (e *Export) count(c *Copy, remote []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for disk, size := range e.sizes {
-		if c.Bytes += size; slices.Contains(remote, disk) {
+		c.Bytes += size
+		if slices.Contains(remote, disk) {
 			size = min(size, e.done[disk])
 		}
 		c.DoneBytes += size

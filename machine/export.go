@@ -95,7 +95,8 @@ func (e *Export) Serve(ctx context.Context) {
 	announce := sync.OnceFunc(func() { close(e.ready) })
 	for ok := true; ok; ok = supervise.Sleep(ctx, retryEvery) {
 		l, err := listenForQEMU(e.socket)
-		if e.locked(func() { e.closed, e.interrupted = err, true }); err == nil {
+		e.locked(func() { e.closed, e.interrupted = err, true })
+		if err == nil {
 			announce()
 			_ = nbd.Serve(ctx, l, disks) // the next listener has the error, if it lasts
 		}
@@ -195,7 +196,8 @@ func (e *Export) use(ctx context.Context, timeout time.Duration, f fault, read f
 	defer cancel()
 	e.using.RLock()
 	defer e.using.RUnlock()
-	if f.err = read(limited, e.stored.Disks[f.disk]); f.err == nil || ctx.Err() != nil {
+	f.err = read(limited, e.stored.Disks[f.disk])
+	if f.err == nil || ctx.Err() != nil {
 		return f.err
 	}
 	if limited.Err() != nil {

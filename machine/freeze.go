@@ -64,8 +64,11 @@ func holdFrozen(ctx context.Context, uri URI, name string) bool {
 	if err == nil {
 		send(reply{FileSystems: frozen})
 		<-held.Done()
-	} else if send(reply{Error: err.Error(), Unanswered: unanswered(err)}); !asked || !unanswered(err) {
-		return true // another program may have frozen it
+	} else {
+		send(reply{Error: err.Error(), Unanswered: unanswered(err)})
+		if !asked || !unanswered(err) {
+			return true // another program may have frozen it
+		}
 	}
 	for {
 		if frozen, err = thawGuest(ctx, uri, name); err == nil {

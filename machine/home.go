@@ -69,7 +69,8 @@ func (h Home) completeDevices(v *libvirtxml.DomainDeviceList) {
 	v.Graphics, v.Videos, v.Audios = own.Graphics, own.Videos, own.Audios
 	v.RedirDevs, v.RedirFilters, v.Smartcards = own.RedirDevs, own.RedirFilters, own.Smartcards
 	agent := only(v.Channels, isAgent)
-	if v.Channels = own.Channels; len(agent) > 0 && !slices.ContainsFunc(own.Channels, isAgent) { // it was added elsewhere
+	v.Channels = own.Channels
+	if len(agent) > 0 && !slices.ContainsFunc(own.Channels, isAgent) { // it was added elsewhere
 		agent[0].Address = nil
 		v.Channels = append(v.Channels, agent[0])
 	}

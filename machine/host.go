@@ -227,7 +227,8 @@ func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
 			all = append(all, words.NewObstacle(cause, next).VitalIf(vital))
 		}
 	}
-	if add(h.Error != "", true, "the node can't use its hypervisor ("+h.Error+")", "start libvirt there"); all != nil {
+	add(h.Error != "", true, "the node can't use its hypervisor ("+h.Error+")", "start libvirt there")
+	if all != nil {
 		return all
 	}
 	pool, active := h.Pools[at.Pool]

@@ -105,7 +105,8 @@ func isSpice(g libvirtxml.DomainGraphic) bool { return g.Spice != nil }
 
 // replaceSpice removes SPICE and the devices that need it. VNC on the loopback address takes its place.
 func replaceSpice(v *libvirtxml.DomainDeviceList) {
-	if v.Graphics = slices.DeleteFunc(v.Graphics, isSpice); len(v.Graphics) == 0 {
+	v.Graphics = slices.DeleteFunc(v.Graphics, isSpice)
+	if len(v.Graphics) == 0 {
 		v.Graphics = []libvirtxml.DomainGraphic{{VNC: &libvirtxml.DomainGraphicVNC{AutoPort: "yes", Listen: "127.0.0.1"}}}
 	}
 	v.Channels = only(v.Channels, func(c libvirtxml.DomainChannel) bool {

@@ -122,7 +122,8 @@ func createVolumes(h *Hypervisor, s *Stored, d *libvirtxml.Domain, pool, prefix,
 	if s.Variables != nil {
 		v := newVolume(prefix+variablesSuffix, "raw", int64(len(s.Variables)))
 		d.OS.NVRam = cmp.Or(d.OS.NVRam, new(libvirtxml.DomainNVRam))
-		if d.OS.NVRam.NVRam, err = h.createVolume(pool, v, s.Variables); err != nil {
+		d.OS.NVRam.NVRam, err = h.createVolume(pool, v, s.Variables)
+		if err != nil {
 			return fmt.Errorf("create %s in pool %s: %w", v.Name, pool, err)
 		}
 	}

@@ -125,7 +125,8 @@ func (x *execution) nodesAreFree(runs []Run) Condition {
 	}
 	before := maps.Clone(taken)
 	for _, node := range nodesOf(r) {
-		if taken[node]++; before[node] > 0 && taken[node] > replication.MaxRestores {
+		taken[node]++
+		if before[node] > 0 && taken[node] > replication.MaxRestores {
 			return Condition{Text: fmt.Sprintf("waiting until %s has restored the data of other plans", node), progressed: true}
 		}
 	}

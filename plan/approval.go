@@ -68,7 +68,8 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	if healthy {
 		move += " No failure of the services is detected."
 	}
-	if asked.Method, asked.Group = move+words.Prefix(" ", q.Method), r.groupID(); r.Group == nil {
+	asked.Method, asked.Group = move+words.Prefix(" ", q.Method), r.groupID()
+	if r.Group == nil {
 		asked.Method = fmt.Sprintf("%s has requested: %s. %s", r.Author, r.requested(), asked.Method)
 	}
 	return &asked

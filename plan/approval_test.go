@@ -108,7 +108,8 @@ func TestOneUserCountsOnce(t *testing.T) {
 			}
 		}
 		first := d.id
-		if d.request(Request{Kind: Switchover}); d.id != first {
+		d.request(Request{Kind: Switchover})
+		if d.id != first {
 			t.Errorf("the same command has made the second request %s", d.id)
 		}
 		d.waits(1)
@@ -192,7 +193,8 @@ func TestOnlyAnotherQuestionVoidsApprovals(t *testing.T) {
 		d.request(Request{Kind: Failover, DataLoss: true})
 		d.confirm("edge-r1", "ann")
 		before := d.seen("edge-r1").Question.Sentences()
-		if d.waits(1); slices.Equal(before, d.seen("edge-r1").Question.Sentences()) {
+		d.waits(1)
+		if slices.Equal(before, d.seen("edge-r1").Question.Sentences()) {
 			t.Errorf("the question is still %q", before)
 		}
 		d.locked(func() { d.switchOff("city-a") })
@@ -306,14 +308,17 @@ func TestLaterQuestionsNeedApprovals(t *testing.T) {
 	}
 	m.Checked(asks, now)
 	m.Obey(Command{Action: "confirm", Question: m.Question}, policy.Stamp{Wall: 1}, now) // as an older release writes it
-	if approve("ann"); len(m.Confirmed) > 0 {
+	approve("ann")
+	if len(m.Confirmed) > 0 {
 		t.Fatalf("one operator has confirmed %+v", m.Confirmed)
 	}
-	if approve("bob"); len(m.Confirmed) != 2 {
+	approve("bob")
+	if len(m.Confirmed) != 2 {
 		t.Fatalf("found the confirmations %+v, expected two", m.Confirmed)
 	}
 	m.Checked(asks, now)
-	if approve("ann"); m.Question == nil {
+	approve("ann")
+	if m.Question == nil {
 		t.Error("an approval of the earlier question has counted again")
 	}
 }

@@ -208,7 +208,8 @@ func (r *Runner) startApproved(ctx context.Context, cfg Config, plan Plan, run R
 	if c.restores != nil { // the state that the question names
 		run.Restores = c.restores
 	}
-	if run.Version++; requested.Owner != cfg.Node { // that owner may have started the run too, behind a partition
+	run.Version++
+	if requested.Owner != cfg.Node { // that owner may have started the run too, behind a partition
 		run.Term++
 	}
 	_, err := r.begin(ctx, cfg, plan, run, all)

@@ -78,7 +78,8 @@ func (q Request) withoutSource() string { return q.unplanned().command() }
 func (q Request) costWithoutSource() string { return q.unplanned().dryRun() }
 
 func (q Request) unplanned() Request {
-	if q.Unplanned = q.Kind == Failback; !q.Unplanned {
+	q.Unplanned = q.Kind == Failback
+	if !q.Unplanned {
 		q.Kind = Failover
 	}
 	return q

@@ -25,7 +25,8 @@ func (s *slowComparisons) compare(d Database, ctx context.Context, at policy.Sit
 	s.begun.Add(1)
 	s.running.Add(1)
 	defer s.running.Add(-1)
-	if supervise.Sleep(ctx, comparisonTime); s.endless.Load() {
+	supervise.Sleep(ctx, comparisonTime)
+	if s.endless.Load() {
 		<-ctx.Done()
 	}
 	if s.fail.Load() {
@@ -121,7 +122,8 @@ func TestNoNeedlessComparison(t *testing.T) {
 		if slow.begun.Load() != 1 || slow.running.Load() != 1 {
 			t.Errorf("found %d comparisons, of which %d run, expected one while an operator asks", slow.begun.Load(), slow.running.Load())
 		}
-		if time.Sleep(comparisonFresh); slow.running.Load() != 0 {
+		time.Sleep(comparisonFresh)
+		if slow.running.Load() != 0 {
 			t.Error("the comparison goes on without an operator")
 		}
 	})

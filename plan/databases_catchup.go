@@ -240,7 +240,8 @@ func (r *databases) catchUp(ctx context.Context) (failed error) {
 
 // feed makes the target follow the donor, as soon as the donor can send the log that follows that of the target.
 func (d *donor) feed(ctx context.Context, target *member) {
-	if d.failure = d.Err; d.Err != nil {
+	d.failure = d.Err
+	if d.Err != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
@@ -251,7 +252,8 @@ func (d *donor) feed(ctx context.Context, target *member) {
 			return // it would reject a replica that is ahead of its binary log
 		}
 	}
-	if d.followed = true; !target.follows(d.member) {
+	d.followed = true
+	if !target.follows(d.member) {
 		d.failure = errors.Join(d.failure, target.Session.Follow(ctx, d.Session.Address()))
 	}
 }

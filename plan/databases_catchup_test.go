@@ -48,7 +48,8 @@ func TestCatchUp(t *testing.T) {
 					if tt.trouble == "rejects" {
 						w.sites["remote"].Rejects = "city-b"
 					}
-					if w.sites["city-b"].Errant = tt.trouble == "errant"; tt.trouble != "stalls" {
+					w.sites["city-b"].Errant = tt.trouble == "errant"
+					if tt.trouble != "stalls" {
 						w.sites["remote"].StallsUntil = time.Time{}
 					}
 				})

@@ -136,7 +136,8 @@ func (r *databases) blockWrites(ctx context.Context) error {
 			fencedBefore := m.State.ReadOnly && !m.State.Open // only a client was left
 			m.fencedHere = m.fencedHere || err == nil && !fencedBefore
 		}
-		if m.unfenced = err; err != nil && !r.run.Planned() {
+		m.unfenced = err
+		if err != nil && !r.run.Planned() {
 			err = fmt.Errorf("%w. To continue without its fence, run %s on its host", err, m.Database.Engine.StopCommand)
 		}
 		if err != nil {

@@ -27,7 +27,8 @@ func TestRealLoss(t *testing.T) {
 		w := simulate(t, schedule{engine: tt.engine}, nil, func(ctx context.Context, w *world) {
 			a := w.sites["city-a"]
 			w.locked(func() {
-				if w.replicate(); tt.loses {
+				w.replicate()
+				if tt.loses {
 					w.Commit(a.id, true)
 				}
 				a.Unfenced = true

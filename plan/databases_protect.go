@@ -177,7 +177,8 @@ func (r *databases) replicate(ctx context.Context, m, primary *member) {
 	err := m.rejoin.Follow(ctx, m.Session, primary.Session, primary.Site)
 	switch {
 	case !errors.Is(err, database.ErrRebuild):
-		if m.rejoin.Postpone(err); err != nil {
+		m.rejoin.Postpone(err)
+		if err != nil {
 			m.Disconnect() // the next session reads the account for replication again, which may be wrong
 		}
 	case len(m.Database.Rebuild) == 0:

@@ -235,7 +235,8 @@ func TestStaleLog(t *testing.T) {
 	} {
 		simulate(t, schedule{engine: database.MariaDB}, withDatabase, func(ctx context.Context, w *world) {
 			w.locked(func() { tt.first(w) })
-			if time.Sleep(logDelay + 5*time.Second); tt.then != nil {
+			time.Sleep(logDelay + 5*time.Second)
+			if tt.then != nil {
 				w.locked(func() { tt.then(w) })
 			}
 			time.Sleep(voteExpiry + tick)

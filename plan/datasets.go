@@ -155,7 +155,8 @@ func copyState(s replication.Status, now time.Time) (_ words.Message, inSync boo
 // prepare begins a round of the step prepare.
 func (r *datasets) prepare(ctx context.Context) (err error) {
 	for _, d := range r.plan.Datasets {
-		if r.prepared[d.Name], err = r.order(ctx, d); err != nil {
+		r.prepared[d.Name], err = r.order(ctx, d)
+		if err != nil {
 			return err
 		}
 	}

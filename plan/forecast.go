@@ -144,7 +144,8 @@ func (r *Runner) checkPlans(ctx context.Context) {
 			if err != nil {
 				continue // the node stops, or the plan was removed
 			}
-			if f.failing = f.At; len(last.Obstacles) > 0 {
+			f.failing = f.At
+			if len(last.Obstacles) > 0 {
 				f.failing = last.failing
 			}
 			r.mu.Lock()

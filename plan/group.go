@@ -63,7 +63,8 @@ func (c Config) groupRequests(q Request) (list []Request, operators int, err err
 	restores := slices.ContainsFunc(members, func(p Plan) bool { return len(p.Restorable) > 0 })
 	for _, p := range members {
 		one := q
-		if one.Plan = p.Name; restores && len(p.Restorable) == 0 && q.Kind == Failover {
+		one.Plan = p.Name
+		if restores && len(p.Restorable) == 0 && q.Kind == Failover {
 			one.At, one.AsOf = time.Time{}, time.Time{}
 		}
 		if err := c.validate(one); err != nil {

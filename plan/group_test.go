@@ -280,7 +280,8 @@ func TestObstacleInAGroup(t *testing.T) {
 	inTown(t, 0, func(w *town) {
 		w.setBroken("start-pay", true)
 		f, err := w.DryRunGroup(w.t.Context(), request(Switchover, "city"))
-		if w.must(err); f.Starts() || len(f.Obstacles()) != 1 || !strings.HasPrefix(f.Obstacles()[0], "pay: ") {
+		w.must(err)
+		if f.Starts() || len(f.Obstacles()) != 1 || !strings.HasPrefix(f.Obstacles()[0], "pay: ") {
 			t.Errorf("found the obstacles %q", f.Obstacles())
 		}
 		if _, err := w.StartGroup(w.t.Context(), request(Switchover, "city")); !errors.Is(err, ErrConflict) || len(w.runs()) > 0 {
@@ -407,7 +408,8 @@ func TestRepeatedCommandReplacesNoRun(t *testing.T) {
 		w.give("ann", "confirm")
 		w.expect("login done, shop paused, pay running, mail done", "login shop")
 		f, err := w.DryRunGroup(w.t.Context(), request(Failover, "city"))
-		if w.must(err); f.Starts() || f.Plans[1].LeftOut != w.group().Runs[1].ID+" is moving it" {
+		w.must(err)
+		if f.Starts() || f.Plans[1].LeftOut != w.group().Runs[1].ID+" is moving it" {
 			w.t.Errorf("found %+v", f.Plans[1])
 		}
 		if _, err := w.StartGroup(w.t.Context(), request(Failover, "city")); !errors.Is(err, ErrConflict) || len(w.runs()) != 4 {
@@ -509,7 +511,8 @@ func TestMachinesOfAGroupShareTheirHost(t *testing.T) {
 	if len(g.Obstacles()) != 1 || !strings.Contains(g.Obstacles()[0], "for login and shop") || g.Starts() {
 		t.Errorf("found the obstacles %q", g.Obstacles())
 	}
-	if g.Kind = Failover; !g.Starts() || len(g.Consequences()) != 1 {
+	g.Kind = Failover
+	if !g.Starts() || len(g.Consequences()) != 1 {
 		t.Errorf("found %q and %q, expected only a warning for a failover", g.Obstacles(), g.Consequences())
 	}
 }

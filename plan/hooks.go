@@ -147,7 +147,8 @@ func (h *hooks) runFence(ctx context.Context) error {
 	if len(absent) > 0 && slices.ContainsFunc(h.plan.Fence.Exec, func(arg string) bool { return strings.Contains(arg, "{from}") }) {
 		err = fmt.Errorf("the hook has left out %s, which is unreachable", words.Join(absent, ", "))
 	}
-	if h.stopped, h.stopError = true, err; err != nil {
+	h.stopped, h.stopError = true, err
+	if err != nil {
 		h.log.Warn("the hook fence has not stopped all applications", "error", err)
 	}
 	return nil

@@ -87,7 +87,8 @@ func randomJointNight(seed int) jointNight {
 	}
 	for range 1 + r.IntN(3) {
 		at := jointCalls[r.IntN(len(jointCalls))]
-		if at.number = 1 + r.IntN(at.number); r.IntN(2) == 0 || n.faults == nil && n.request.Kind == "" {
+		at.number = 1 + r.IntN(at.number)
+		if r.IntN(2) == 0 || n.faults == nil && n.request.Kind == "" {
 			at = fault{call: "tick", number: 10 + r.IntN(24)}
 		}
 		for range 1 + r.IntN(2) {
@@ -237,7 +238,8 @@ func TestJointSchedules(t *testing.T) {
 			unjudged = append(unjudged, seed)
 		}
 	}
-	if t.Logf("nights in the documented gap: %v", unjudged); len(unjudged) > 1+count/500 {
+	t.Logf("nights in the documented gap: %v", unjudged)
+	if len(unjudged) > 1+count/500 {
 		t.Errorf("found %d nights that are not judged, expected at most one in 500", len(unjudged))
 	}
 }
@@ -320,7 +322,8 @@ func TestJointRulesAreNeeded(t *testing.T) {
 		t.Run(string(without), func(t *testing.T) {
 			for seed := 1; seed <= 3000; seed++ {
 				n := randomJointNight(seed)
-				if n.without = without; !promising(n) {
+				n.without = without
+				if !promising(n) {
 					continue
 				}
 				w, complete := simulate(t, n.schedule, nil, n.play), randomJointNight(seed)

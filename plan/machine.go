@@ -412,7 +412,8 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 	if c.restores != nil {
 		m.Restores = c.restores
 	}
-	if m.Question = c.Question; !c.Met {
+	m.Question = c.Question
+	if !c.Met {
 		m.current(now).Evidence = c.Text
 		m.wait(now)
 		return
@@ -422,7 +423,8 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 	}
 	m.next, m.pause = time.Time{}, 0
 	m.Reopened = m.Reopened || m.Planned() && m.Sequence[m.undo] == StepFence
-	if m.undo--; m.undo <= 0 {
+	m.undo--
+	if m.undo <= 0 {
 		m.end(RolledBack, m.Messages(), now)
 	}
 }

@@ -122,7 +122,8 @@ func (m *machines) checkReady(ctx context.Context) Condition {
 	}
 	for _, s := range list {
 		waits := slices.ContainsFunc(list, func(o *Restore) bool { return m.startsAfter(s, o) && !o.Guest.Ready })
-		if s.Guest.Start = s.Guest.Start || !waits; s.Guest.Start && !s.Guest.Ready {
+		s.Guest.Start = s.Guest.Start || !waits
+		if s.Guest.Start && !s.Guest.Ready {
 			reasons = append(reasons, m.unready(s, status))
 		}
 	}

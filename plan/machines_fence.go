@@ -255,7 +255,8 @@ func (m *machines) restart(ctx context.Context) Condition {
 			waiting = append(waiting, name)
 			continue
 		}
-		if s.Guest.Fence = fencer.Restart; m.restarted[name].IsZero() {
+		s.Guest.Fence = fencer.Restart
+		if m.restarted[name].IsZero() {
 			m.restarted[name] = time.Now()
 		}
 		h := m.hosts(s, status, reports)

@@ -103,7 +103,8 @@ func (w *world) enter(g *simulatedGuest, state machine.State) {
 }
 
 func (w *world) fenceGuest(g *simulatedGuest, o fencer.Order) {
-	if g.Run, g.Do, g.Replaced, g.Unready = o.Run, o.Do, o.Home, ""; o.Home.Site == g.place.Site {
+	g.Run, g.Do, g.Replaced, g.Unready = o.Run, o.Do, o.Home, ""
+	if o.Home.Site == g.place.Site {
 		g.Replaced = fencer.Home{}
 	}
 	switch running := g.State == machine.Running; {
@@ -122,7 +123,8 @@ func (w *world) fenceGuest(g *simulatedGuest, o fencer.Order) {
 		w.enter(g, machine.Running)
 		g.wasRunning = false
 	}
-	if g.Stopped = g.State != machine.Running; !g.Stopped && o.Do == fencer.Restart && (g.broken || time.Since(g.since) < bootTime) {
+	g.Stopped = g.State != machine.Running
+	if !g.Stopped && o.Do == fencer.Restart && (g.broken || time.Since(g.since) < bootTime) {
 		g.Unready = "connection refused"
 	}
 }

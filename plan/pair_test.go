@@ -152,7 +152,8 @@ func TestPairSchedules(t *testing.T) {
 					break
 				}
 			}
-			if time.Sleep(15 * time.Second); at != "remote" {
+			time.Sleep(15 * time.Second)
+			if at != "remote" {
 				w.judgePair(at)
 			}
 		})

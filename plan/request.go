@@ -73,12 +73,14 @@ type candidate struct {
 
 func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candidate) {
 	var plan *Plan
-	if plan, c.run, c.err = r.newRun(ctx, cfg, q); c.err != nil {
+	plan, c.run, c.err = r.newRun(ctx, cfg, q)
+	if c.err != nil {
 		return c
 	}
 	c.plan = *plan
 	c.all, c.err = readRecords(ctx, r.cluster)
-	if c.err = cmp.Or(c.err, c.run.mayBegin(c.all, cfg)); c.err != nil {
+	c.err = cmp.Or(c.err, c.run.mayBegin(c.all, cfg))
+	if c.err != nil {
 		return c
 	}
 	// A run that is rejected later would have replaced an earlier run that still copies data.
@@ -92,7 +94,8 @@ func (r *Runner) candidate(ctx context.Context, cfg Config, q Request) (c candid
 
 // launch stores a run that has its ID and its owner: as requested if it needs approvals.
 func (r *Runner) launch(ctx context.Context, cfg Config, plan Plan, run Run, all records) (Run, error) {
-	if run.SkipApprovals = run.SkipApprovals && plan.Approvals > 1; run.SkipApprovals {
+	run.SkipApprovals = run.SkipApprovals && plan.Approvals > 1
+	if run.SkipApprovals {
 		run.Confirmed = []Confirmation{Confirmation{Author: run.Author, At: run.Started}.bypassing(plan.Approvals)}
 	}
 	if run.needsApprovals(plan) || run.endsAnother(all, cfg) {
@@ -351,7 +354,8 @@ func (r *Runner) Command(ctx context.Context, c Command) error {
 			return err
 		}
 	}
-	if c.Step, c.Awaiting = run.Step, len(run.Awaits) > 0; run.State == Requested {
+	c.Step, c.Awaiting = run.Step, len(run.Awaits) > 0
+	if run.State == Requested {
 		c.Question = nil // the abort counts also if the run is just starting
 	}
 	return storeRecord(ctx, r.cluster, policy.KindRunCommand, c.Run, c, 0, c.Author, c.Reason, false)

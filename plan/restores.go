@@ -248,7 +248,8 @@ func (r *restores) protect(ctx context.Context) error {
 		if r.plan.restorable(s.Dataset).Movable() && !r.moved[s.Dataset] {
 			_, err = r.cluster.Replicator.SetSource(ctx, s.Dataset, string(r.run.To))
 		}
-		if r.moved[s.Dataset] = err == nil; err == nil && r.copiesDisks(s) {
+		r.moved[s.Dataset] = err == nil
+		if err == nil && r.copiesDisks(s) {
 			continue
 		}
 		if err == nil {

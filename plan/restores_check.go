@@ -179,7 +179,8 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 			a.warnings = append(a.warnings, words.Each(report.Warnings(s.Choice), func(w string) string { return s.Dataset + ": " + w })...)
 		}
 	}
-	if a.obstacles, a.expected = append(a.obstacles, r.shortages(all)...), all; !r.run.Planned() {
+	a.obstacles, a.expected = append(a.obstacles, r.shortages(all)...), all
+	if !r.run.Planned() {
 		a.restores = all
 	}
 	return a, ctx.Err()

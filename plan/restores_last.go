@@ -75,7 +75,8 @@ func (r *restores) orderedPoints(ctx context.Context) (Condition, map[storedAt]b
 				job := r.stored(Restore{Choice: replication.Choice{Dataset: d.Name, Store: t.Name}})
 				c := r.progress.ofCopy(r.pointMade(ctx, d.Name, t.Name, order), job, order)
 				c.progressed = c.progressed || best.progressed
-				if made[at] = c.Met; !best.Met {
+				made[at] = c.Met
+				if !best.Met {
 					best = c
 				}
 			}

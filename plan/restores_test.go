@@ -36,7 +36,8 @@ func (w *world) restore(ctx context.Context, q Request) Run {
 	run := w.execute(ctx, q)
 	time.Sleep(time.Second) // places remove their prepared data
 	w.locked(func() {
-		if w.judgeUploads(run); len(w.plan.Databases) > 0 && w.sites[before].Up() && w.sites[run.To].Up() {
+		w.judgeUploads(run)
+		if len(w.plan.Databases) > 0 && w.sites[before].Up() && w.sites[run.To].Up() {
 			w.judge(run, before)
 		}
 	})
@@ -89,7 +90,8 @@ func TestRestoreAsOf(t *testing.T) {
 	if !run.knownSequence() {
 		t.Errorf("another node would not continue the steps %s", run.Sequence)
 	}
-	if run.AsOf = (time.Time{}); run.knownSequence() {
+	run.AsOf = (time.Time{})
+	if run.knownSequence() {
 		t.Error("a node that ignores the time would continue the run")
 	}
 }
@@ -401,7 +403,8 @@ func TestSlowLastPoint(t *testing.T) {
 		w := simulate(t, schedule{engine: database.MariaDB}, patient, func(ctx context.Context, w *world) {
 			slow := func(bounded.Program) { w.vault.slowUntil, w.observe = time.Now().Add(2*w.plan.Timeout), nil }
 			w.locked(func() {
-				if w.observe = slow; early { // otherwise at the hook fence
+				w.observe = slow
+				if early { // otherwise at the hook fence
 					slow(bounded.Program{})
 				}
 			})

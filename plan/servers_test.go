@@ -120,7 +120,8 @@ func (w *world) copies() []replication.Status {
 
 func (p *process) Direction(_ context.Context, dataset string) (d replication.Direction, err error) {
 	err = p.do("", func() error {
-		if d.Source = string(p.w.files.source); dataset == "uploads" {
+		d.Source = string(p.w.files.source)
+		if dataset == "uploads" {
 			d.Source, d.Since = string(p.w.vault.source), p.w.vault.since
 		}
 		return nil

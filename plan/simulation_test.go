@@ -276,7 +276,8 @@ func (w *world) abortAfter(d time.Duration) {
 
 // execute starts a run as soon as that is possible, and attends it to its end.
 func (w *world) execute(ctx context.Context, q Request) Run {
-	if q.Author, q.Reason = "ann", "a drill"; q.Database == "" {
+	q.Author, q.Reason = "ann", "a drill"
+	if q.Database == "" {
 		q.Plan = "p"
 	}
 	for end := time.Now().Add(10 * time.Minute); ; time.Sleep(time.Second) {

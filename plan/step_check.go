@@ -62,7 +62,8 @@ func (s checkStep) check(ctx context.Context) Condition {
 	}
 	found.question.Warnings, found.question.Method, found.question.Group = found.warnings, s.method(), s.run.groupID()
 	if c := s.ask(found.question); c != nil {
-		if c.Warnings, c.restores, c.expected = found.warnings, found.restores, found.expected; s.run.Planned() {
+		c.Warnings, c.restores, c.expected = found.warnings, found.restores, found.expected
+		if s.run.Planned() {
 			c.Text += words.Prefix(" that ", words.And(words.Each(found.question.Statements, Statement.String)))
 		}
 		return *c

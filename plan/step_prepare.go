@@ -65,7 +65,8 @@ func (s prepareStep) check(ctx context.Context) Condition {
 		r.idle = len(s.actions) > 0
 		return c
 	}
-	if *r = (rounds{}); rested {
+	*r = (rounds{})
+	if rested {
 		return Condition{Text: "the backlog has grown during the wait", Change: change}
 	}
 	return Condition{Met: true, Text: s.condition()}

@@ -105,7 +105,8 @@ func TestLongTTL(t *testing.T) {
 		after time.Duration
 		want  State
 	}{{0, Running}, {time.Hour, Running}, {time.Hour + time.Minute, Paused}} {
-		if m.Checked(Condition{}, now.Add(tt.after)); m.State != tt.want {
+		m.Checked(Condition{}, now.Add(tt.after))
+		if m.State != tt.want {
 			t.Errorf("after %s: found %s, expected %s", tt.after, m.State, tt.want)
 		}
 	}

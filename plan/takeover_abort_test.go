@@ -91,7 +91,8 @@ func TestAbortDuringTakeover(t *testing.T) {
 func TestAbortOfCopiesIsNoRollback(t *testing.T) {
 	m := newMachine(Run{Request: Request{Kind: Failover}, Sequence: moveSequence, State: Running, Step: StepProtect}, Plan{})
 	m.TakeOver("edge-r2")
-	if m.Obey(Command{Action: "abort", Step: StepProtect}, policy.Stamp{}, time.Time{}); m.State != Running {
+	m.Obey(Command{Action: "abort", Step: StepProtect}, policy.Stamp{}, time.Time{})
+	if m.State != Running {
 		t.Errorf("found a run that is %s, expected that it continues", m.State)
 	}
 }

@@ -75,7 +75,8 @@ func TestSourceStaysClosed(t *testing.T) {
 		w := simulate(t, schedule{engine: database.PostgreSQL, faults: faults}, oneNodeAtTarget, func(ctx context.Context, w *world) {
 			run = w.unattended(ctx, w.plan.RollbackAfter+20*time.Second)
 		})
-		if w.expect(t, nil); w.sites["city-a"].Writable() || run.Owner != "edge-r1" {
+		w.expect(t, nil)
+		if w.sites["city-a"].Writable() || run.Owner != "edge-r1" {
 			t.Errorf("%s: found %q of %s, expected that city-a stays fenced", name, recordTexts(run), run.Owner)
 		}
 	}

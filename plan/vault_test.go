@@ -115,7 +115,8 @@ func (w *world) backUp() {
 	if !v.pending.at.IsZero() {
 		v.states["orders"] = append(v.states["orders"], v.pending)
 	}
-	if v.pending = (storedState{}); w.sites[v.primary].Up() && !v.stalled {
+	v.pending = (storedState{})
+	if w.sites[v.primary].Up() && !v.stalled {
 		v.pending = storedState{time.Now(), w.sites[v.primary].Log}
 	}
 	for _, p := range v.places {
@@ -157,13 +158,15 @@ func (w *world) work(p *simulatedPlace) {
 	case now.Phase == restorer.Preparing && w.vault.damaged && now.DoneBytes > size/2:
 		now.DoneBytes, now.Error, now.Failures = 0, "a block is damaged", now.Failures+1
 	case now.Phase == restorer.Preparing:
-		if now.DoneBytes++; now.DoneBytes >= size {
+		now.DoneBytes++
+		if now.DoneBytes >= size {
 			now.Phase, now.Prepared = restorer.Prepared, replication.Prepared{Size: 12e9, LastCommit: now.Choice.Until}
 		}
 	case now.Phase == restorer.Prepared && !now.Choice.Equal(task.Choice):
 		p.Task = nil
 	case now.Phase == restorer.Prepared && task.Install:
-		if now.Phase = restorer.Installing; p.Dataset == "orders" && !w.sites[policy.SiteID(p.Site)].Kept {
+		now.Phase = restorer.Installing
+		if p.Dataset == "orders" && !w.sites[policy.SiteID(p.Site)].Kept {
 			w.sites[policy.SiteID(p.Site)].ShutDown(time.Now().Add(24 * time.Hour))
 		}
 	}

@@ -29,7 +29,8 @@ func (w *world) formPair(db *Database) {
 	w.voters = voters{pairs: []Database{*db}, registers: map[string]register.Register{"orders": {State: register.Free, Site: "city-a"}}}
 	w.Set.Failover = db.Failover
 	a, b := w.Servers["city-a"], w.Servers["city-b"]
-	if a.Required, a.InPair, b.InPair = 1, true, true; w.engine.PromotesLate {
+	a.Required, a.InPair, b.InPair = 1, true, true
+	if w.engine.PromotesLate {
 		b.Required = 1
 	}
 }

@@ -84,7 +84,8 @@ func connect(to netip.AddrPort) (fd int, err error) {
 func wait(ctx context.Context, fd int, to netip.AddrPort) (*conn, error) {
 	c := &conn{File: os.NewFile(uintptr(fd), "socket"), remote: to}
 	var err error
-	if c.raw, err = c.SyscallConn(); err != nil {
+	c.raw, err = c.SyscallConn()
+	if err != nil {
 		_ = c.File.Close()
 		return nil, err
 	}

@@ -38,7 +38,8 @@ func newDNSChecker(t Target) (*dnsChecker, error) {
 	c.query.SetEdns0(1232, false)
 	c.rcode = dns.StringToRcode[strings.ToUpper(cmp.Or(d.Rcode, "NOERROR"))]
 	var err error
-	if c.packed, err = c.query.Pack(); err != nil {
+	c.packed, err = c.query.Pack()
+	if err != nil {
 		return nil, err
 	}
 	c.answer, err = d.answers()

@@ -80,7 +80,8 @@ func newHTTPChecker(t Target, files *tlsFiles, plain func(string) policy.PlainNa
 	}
 	c := &httpChecker{h: h, served: t.Address, names: locator{t.Names, plain}}
 	if h.Body != "" {
-		if c.body, err = regexp.Compile(h.Body); err != nil {
+		c.body, err = regexp.Compile(h.Body)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -92,7 +93,8 @@ func newHTTPChecker(t Target, files *tlsFiles, plain func(string) policy.PlainNa
 	c.first = c.newHop(u, host, method, h.Headers)
 	c.first.addr = netip.AddrPortFrom(t.Address, port(u))
 	c.name = c.first.addr.String()
-	if c.tls, err = newTLSClient(h.TLS, hostname(host), files, "http/1.1"); err != nil {
+	c.tls, err = newTLSClient(h.TLS, hostname(host), files, "http/1.1")
+	if err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -299,7 +301,8 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 	}
 	fresh := &httpConn{conn: socket, stream: socket, until: time.Now().Add(keepFor/2 + rand.N(keepFor/2))}
 	if h.url.Scheme == "https" {
-		if fresh.stream, err = socket.secure(config); err != nil {
+		fresh.stream, err = socket.secure(config)
+		if err != nil {
 			c.noteCertificates(h, nil, err)
 			socket.drop()
 			return nil, err

@@ -156,7 +156,8 @@ func listenPing(six, raw bool) (*pingSocket, error) {
 		unspecified = "::"
 	}
 	var err error
-	if s.conn, err = icmp.ListenPacket(network, unspecified); err != nil {
+	s.conn, err = icmp.ListenPacket(network, unspecified)
+	if err != nil {
 		return nil, err
 	}
 	if raw {

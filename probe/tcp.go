@@ -26,7 +26,8 @@ func newTCPChecker(t Target, files *tlsFiles) (*tcpChecker, error) {
 	c.name, c.proxy = c.addr.String(), t.Check.TCP.Proxy
 	var err error
 	if t.Check.TCP.TLS != nil {
-		if c.tls, err = newTLSClient(*t.Check.TCP.TLS, t.Address.String(), files); err != nil {
+		c.tls, err = newTLSClient(*t.Check.TCP.TLS, t.Address.String(), files)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -148,7 +148,8 @@ func (d *agedDeployment) start(set Dataset, source agedSource) {
 
 // RoundTrip is the network.
 func (d *agedDeployment) RoundTrip(r *http.Request) (*http.Response, error) {
-	if d.requests.Add(1); strings.HasSuffix(r.URL.Path, "/kopia.blobcfg") {
+	d.requests.Add(1)
+	if strings.HasSuffix(r.URL.Path, "/kopia.blobcfg") {
 		// kopia has just cached its settings. By the real time of that file, it would read them again for each block.
 		dataset := strings.Split(r.URL.Path, "/")[2]
 		_ = os.Chtimes(filepath.Join(d.folder, "recovery", dataset, "vault/cache/kopia.repository"), time.Now(), time.Now())
@@ -302,7 +303,8 @@ func (d *agedDeployment) restoreAll() {
 		for i, j := range d.jobs {
 			var err error
 			points, _ := j.method.points()
-			if opened[i], err = points.open(ctx, "", nil); err != nil {
+			opened[i], err = points.open(ctx, "", nil)
+			if err != nil {
 				d.t.Fatal(err)
 			}
 		}

@@ -81,7 +81,8 @@ func Choose(ctx context.Context, datasets []Dataset, at time.Time) ([]Choice, er
 	var reading supervise.WaitGroup
 	for i, d := range datasets {
 		reading.Go(ctx, func() {
-			if copies[i], errs[i] = d.readCopies(ctx, at); errs[i] == nil {
+			copies[i], errs[i] = d.readCopies(ctx, at)
+			if errs[i] == nil {
 				choices[i], errs[i] = newestChoice(copies[i], at)
 			}
 			if errs[i] == nil && d.traits().onHypervisor {
@@ -162,7 +163,8 @@ func (d Dataset) readCopies(ctx context.Context, at time.Time) ([]pointCopy, err
 	var reading supervise.WaitGroup
 	for i, t := range d.Targets {
 		reading.Go(ctx, func() {
-			if copies[i], errs[i] = d.readCopy(ctx, t.Name, at); errs[i] != nil {
+			copies[i], errs[i] = d.readCopy(ctx, t.Name, at)
+			if errs[i] != nil {
 				copies[i], errs[i] = pointCopy{}, d.unreadable(ctx, t.Name, supervise.Stalled(ctx, errs[i]))
 			} else if _, err := copies[i].choose(at); err == nil {
 				time.AfterFunc(chooseGrace, cancel) // a store at a lost site must not delay a rescue
@@ -399,7 +401,8 @@ func (r *Replicator) Choose(ctx context.Context, names []string, site string, at
 	datasets := make([]Dataset, len(names))
 	for i, name := range names {
 		var err error
-		if _, datasets[i], err = r.active(name); err != nil {
+		_, datasets[i], err = r.active(name)
+		if err != nil {
 			return nil, err
 		}
 		datasets[i].Targets, datasets[i].asOf = datasets[i].targetsFor(site), asOf

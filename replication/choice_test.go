@@ -30,7 +30,8 @@ func filesIn(store string, hours ...float64) pointCopy {
 // logIn returns a copy of a database whose log is complete to an hour, and has a gap from another hour unless that is 0.
 func logIn(store string, complete, gap float64, bases ...float64) pointCopy {
 	c := filesIn(store, bases...)
-	if c.method = (databaseMethod{}); complete > 0 {
+	c.method = (databaseMethod{})
+	if complete > 0 {
 		c.state.CompleteTo = hourOfChoice(complete)
 	}
 	if gap > 0 {

@@ -124,7 +124,8 @@ func (d Dataset) Open(l Location) (objects.Place, error) {
 func (d Dataset) Target(name string) (Location, error) {
 	names := make([]string, len(d.Targets))
 	for i, t := range d.Targets {
-		if names[i] = t.Name; name == "" || name == t.Name {
+		names[i] = t.Name
+		if name == "" || name == t.Name {
 			return t, nil
 		}
 	}

@@ -88,7 +88,8 @@ func (s *State) setInexact(reason string, now time.Time) {
 	if n := len(earlier); n > 0 && earlier[n-1].From.Equal(period.From) { // the log was never complete in between
 		earlier = earlier[:n-1]
 	}
-	if s.Inexact = reason; reason == "" {
+	s.Inexact = reason
+	if reason == "" {
 		period.To = now
 		s.loseLog()
 	}
@@ -172,7 +173,8 @@ func (m databaseMethod) makeBase(ctx context.Context, run *pointRun, source poin
 	res.completeTo = time.Time{}
 	updatePoints := res.update
 	res.retryBlocked, res.update = true, func(s *State) {
-		if updatePoints(s); res.err == nil {
+		updatePoints(s)
+		if res.err == nil {
 			s.finishBase(run.oldest)
 		}
 	}
@@ -186,7 +188,8 @@ func logAt(base backup.Options) dblog.Log {
 
 // server returns the member of a login, for the copy that a job makes. It completes the options.
 func (m databaseMethod) server(j *job, login database.Login, o dblog.Options) (_ dblog.Server, err error) {
-	if o.DSN, err = m.db.Engine.DSN(login); err != nil {
+	o.DSN, err = m.db.Engine.DSN(login)
+	if err != nil {
 		return nil, err
 	}
 	o.Dataset, o.Target, o.Folder, o.Limit = m.Name, j.target.Name, j.cfg.Folder, m.db.SlotLimit
@@ -231,7 +234,8 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (backup.Point, 
 func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.BaseBackup) (backup.Point, error) {
 	var note backup.LogNote
 	source := backup.Output(BaseName, base, base.Position, func(ctx context.Context) (err error) {
-		if note.CompleteAt, err = r.job.waitForLog(ctx, logAt(r.points.Options()), base); err == nil {
+		note.CompleteAt, err = r.job.waitForLog(ctx, logAt(r.points.Options()), base)
+		if err == nil {
 			note.LogFrom, err = r.points.NextLogFrom(ctx, m.Points.Retention, r.job.status().Branches)
 		}
 		return err
@@ -325,7 +329,8 @@ func (s State) gaps() []time.Time {
 // base backup with the earliest time, because a clock may have been wrong.
 func neededLog(points []backup.Point) (n dblog.Needed) {
 	for _, p := range slices.SortedFunc(slices.Values(points), byPosition) {
-		if n.From = p.Position; !p.Trimmed(points) {
+		n.From = p.Position
+		if !p.Trimmed(points) {
 			break
 		}
 		n.Earlier = append(n.Earlier, [2]string{p.Position, p.CompleteAt})

@@ -79,7 +79,8 @@ func (r *RestoredDatabase) check(done dblog.Replayed, at time.Time, s State) {
 	case done.End.Position < want.Position:
 		r.Log, r.Replayed, r.Expected = LogPartial, done.End, want
 	default:
-		if r.Log = LogComplete; orLatest(at).After(want.Time) {
+		r.Log = LogComplete
+		if orLatest(at).After(want.Time) {
 			r.LogEnd = want.Time
 		}
 	}

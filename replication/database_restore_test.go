@@ -130,7 +130,8 @@ func TestInexactLogIsNeverClaimed(t *testing.T) {
 		t.Error("the log is exact while the cause continues")
 	}
 	s.setInexact("", hour(-5))
-	if s.finishBase(hour(-10)); !s.Base.IsZero() || len(s.InexactLogs) != 1 {
+	s.finishBase(hour(-10))
+	if !s.Base.IsZero() || len(s.InexactLogs) != 1 {
 		t.Errorf("found %+v, want one period and a base backup that is due", s.LogState)
 	}
 	s.Started, s.CompleteTo = hour(-3), hour(2)
@@ -143,7 +144,8 @@ func TestInexactLogIsNeverClaimed(t *testing.T) {
 			t.Errorf("%v h: found %q, want %q", replay, got, want)
 		}
 	}
-	if s.finishBase(hour(-3)); len(s.InexactLogs) > 0 {
+	s.finishBase(hour(-3))
+	if len(s.InexactLogs) > 0 {
 		t.Errorf("found %v before the oldest base backup", s.InexactLogs)
 	}
 }

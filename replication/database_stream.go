@@ -88,7 +88,8 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) bool {
 	j.mu.Lock()
 	s := &j.state
 	changed := (s.NoPrimary == "") != (err == nil)
-	if s.NoPrimary = reason; err == nil {
+	s.NoPrimary = reason
+	if err == nil {
 		j.logMark = stored
 	}
 	if err == nil && s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) {
@@ -98,7 +99,8 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) bool {
 	if !changed {
 		return false
 	}
-	if j.poke(); err != nil {
+	j.poke()
+	if err != nil {
 		j.log.Warn("the primary of the database is not known", "error", err)
 	}
 	return true
@@ -152,7 +154,8 @@ func (j logCopy) streamLog(ctx context.Context, login database.Login, retry <-ch
 		err := j.streamOnce(ctx, login, complete, func() {
 			pauses.Reset()
 			j.report(func(s *State) {
-				if s.startLog(); s.LogSource.Member != login.String() {
+				s.startLog()
+				if s.LogSource.Member != login.String() {
 					s.LogSource = LogSource{Member: login.String(), Since: time.Now()}
 				}
 			})

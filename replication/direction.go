@@ -173,7 +173,8 @@ func (d Dataset) eachStore(ctx context.Context, use func(ctx context.Context, i 
 func (d Dataset) readDirection(ctx context.Context) (Direction, []error, error) {
 	found := make([]Direction, len(d.Targets)+1)
 	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) (err error) {
-		if found[i], err = at.readDirection(ctx); errors.Is(err, store.ErrUntrusted) {
+		found[i], err = at.readDirection(ctx)
+		if errors.Is(err, store.ErrUntrusted) {
 			found[i] = at.memory(d.Name, at.boundTo()).get().Direction
 		}
 		return err

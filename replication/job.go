@@ -143,7 +143,8 @@ func (j *job) open(ctx context.Context, l Location) (target, error) {
 // currentFeatures returns the features with the versioning of this moment: it can be suspended at any time.
 func (t target) currentFeatures(ctx context.Context) (f store.Features, err error) {
 	f = t.features
-	if f.Versioning, err = t.Store.Versioned(ctx); errors.Is(err, store.ErrCredentials) {
+	f.Versioning, err = t.Store.Versioned(ctx)
+	if errors.Is(err, store.ErrCredentials) {
 		return f, nil // the trash is safe with and without versioning
 	}
 	return f, err
@@ -179,7 +180,8 @@ func (j *job) copyWithLease(ctx context.Context, home target) {
 			return text
 		},
 		Seen: func(r store.LeaseRecord, err error) {
-			if j.seen(r, err); err == nil {
+			j.seen(r, err)
+			if err == nil {
 				j.saveState(r)
 			}
 			if j.lacksSource(j.direction()) {
@@ -229,7 +231,8 @@ func (j *job) seen(r store.LeaseRecord, err error) {
 		}
 		j.owner, j.idle, j.read = "", false, time.Now() // newer than the report of the last owner
 	}
-	if j.err = err; err != nil {
+	j.err = err
+	if err != nil {
 		j.noteUnread()
 		return
 	}
@@ -329,7 +332,8 @@ func (j *job) status() Status {
 	if s.Unverified != nil && s.Condition == InSync {
 		s.Reason, s.Failed = "last full run: "+s.Unverified.Error(), s.Unverified
 	}
-	if s.showPoints(); j.err != nil {
+	s.showPoints()
+	if j.err != nil {
 		s.fail(j.err)
 	}
 	s.showHidden()
@@ -417,7 +421,8 @@ func (j *job) wait(ctx context.Context, failures int) (request, error) {
 		}
 		if !state.Next.Equal(at) || state.Condition == Copying {
 			j.report(func(s *State) {
-				if s.Next = at; s.Condition == Copying { // the last run was interrupted, and the dataset is paused
+				s.Next = at
+				if s.Condition == Copying { // the last run was interrupted, and the dataset is paused
 					s.Condition = Waiting
 				}
 			})
@@ -561,7 +566,8 @@ func (s *State) finish(err error, start time.Time) {
 // fail sets the condition after an error.
 func (s *State) fail(err error) {
 	s.Condition, s.Reason = Failing, err.Error()
-	if s.Untrusted = errors.Is(err, store.ErrUntrusted); s.Untrusted {
+	s.Untrusted = errors.Is(err, store.ErrUntrusted)
+	if s.Untrusted {
 		s.Condition = Blocked
 	}
 }

@@ -37,7 +37,8 @@ func (j *job) noteOwner(r store.LeaseRecord) {
 		j.displaced = time.Now()
 	}
 	if r.Renewal != j.renewal {
-		if j.ahead = time.Since(r.Renewed); j.renewal == "" && j.ahead > abandonedAfter {
+		j.ahead = time.Since(r.Renewed)
+		if j.renewal == "" && j.ahead > abandonedAfter {
 			j.ahead = 0
 		}
 		j.renewal = r.Renewal

@@ -81,7 +81,8 @@ func TestIdleOwnerWithAnotherClock(t *testing.T) {
 		state, _ := json.Marshal(State{Condition: InSync, Next: there.Add(5 * time.Minute)})
 		j.seen(store.LeaseRecord{Owner: "b", Renewal: "1", Released: "1", Renewed: there, State: state}, nil)
 		early := j.due()
-		if time.Sleep(5 * time.Minute); early || !j.due() {
+		time.Sleep(5 * time.Minute)
+		if early || !j.due() {
 			t.Errorf("due at once: %t, after 5 minutes: %t", early, j.due())
 		}
 	})
@@ -92,7 +93,8 @@ func TestIdleOwnerDiedLongAgo(t *testing.T) {
 	j := newJob(b.cfg, b.cfg.Datasets[0], b.cfg.Datasets[0].Targets[0], slog.New(slog.DiscardHandler))
 	died := time.Now().Add(-2 * time.Hour)
 	state, _ := json.Marshal(State{Condition: InSync, Next: died.Add(time.Hour)})
-	if j.seen(store.LeaseRecord{Owner: "b", Renewal: "1", Released: "1", Renewed: died, State: state}, nil); !j.due() {
+	j.seen(store.LeaseRecord{Owner: "b", Renewal: "1", Released: "1", Renewed: died, State: state}, nil)
+	if !j.due() {
 		t.Error("a run that is an hour late is not due")
 	}
 }

@@ -59,7 +59,8 @@ func (j *job) noteKills() (failures int) {
 	if text, err := os.ReadFile(j.markFile()); err != nil || json.Unmarshal(text, &last) != nil {
 		return 0
 	}
-	if j.kills = last.Kills + 1; j.kills < mostKills {
+	j.kills = last.Kills + 1
+	if j.kills < mostKills {
 		return 0
 	}
 	cause := "see the journal of its host"
@@ -70,7 +71,8 @@ func (j *job) noteKills() (failures int) {
 	err := fmt.Errorf("node %s was killed in each of the last %d runs, at last with %s of memory; %s", j.cfg.Node, j.kills, words.Bytes(float64(last.Memory)), cause)
 	j.log.Error("replication failed", "error", err)
 	j.report(func(s *State) {
-		if s.finish(err, s.Started); failures == 0 {
+		s.finish(err, s.Started)
+		if failures == 0 {
 			s.Previous, s.Condition = Failing, Copying // it begins again at once
 		}
 	})

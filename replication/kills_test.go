@@ -33,7 +33,8 @@ func TestKilledAgainAndAgain(t *testing.T) {
 				time.Sleep(100 * time.Millisecond) // the kill can come that early
 				debug.SetMemoryLimit(before)
 				left, err := os.ReadFile(j.markFile())
-				if end(); errors.Join(err, os.WriteFile(j.markFile(), left, 0o600)) != nil {
+				end()
+				if errors.Join(err, os.WriteFile(j.markFile(), left, 0o600)) != nil {
 					t.Fatal("the run has left no mark")
 				}
 			}

@@ -137,13 +137,15 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				if failed.Add(o.Key, err); failed.Count == mostFailures {
+				failed.Add(o.Key, err)
+				if failed.Count == mostFailures {
 					return err
 				}
 			case has.Until.Before(now.Add(s.Lock.Period)):
 				failed.Add(o.Key, errors.New("the store has accepted a longer lock, but does not report it"))
 			default:
-				if locks.Governance = locks.Governance || has.Governance; has.Until.Before(locks.Until) {
+				locks.Governance = locks.Governance || has.Governance
+				if has.Until.Before(locks.Until) {
 					locks.Until = has.Until
 				}
 			}
@@ -153,7 +155,8 @@ func (m pointMethod) extendAll(ctx context.Context, home target, s Status, now t
 	if _ = pool.Wait(); failed.Count > 0 {
 		return Locks{}, &failed
 	}
-	if locks.Due = locks.Until.Add(-s.Lock.Period - margin); found {
+	locks.Due = locks.Until.Add(-s.Lock.Period - margin)
+	if found {
 		return locks, nil
 	}
 	if s.Stored > 0 {

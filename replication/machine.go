@@ -70,7 +70,8 @@ func (m machineMethod) own(ctx context.Context, j *job, home target) bool {
 
 func (m machineMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	var err error
-	if m.pointMethod, err = m.atSource(ctx, j, r); err != nil {
+	m.pointMethod, err = m.atSource(ctx, j, r)
+	if err != nil {
 		return result{err: err, update: func(*State) {}}
 	}
 	if err := j.checkCurrent(); err != nil {
@@ -91,7 +92,8 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *meter.Prog
 		if restoring, _ := m.source(j).Restoring(ctx); !restoring { // the backup reports errors
 			break
 		}
-		if j.awaits("the copy of the machine's disks"); !supervise.Sleep(ctx, surveyInterval) {
+		j.awaits("the copy of the machine's disks")
+		if !supervise.Sleep(ctx, surveyInterval) {
 			break
 		}
 	}

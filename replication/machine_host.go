@@ -116,7 +116,8 @@ func (r *Replicator) watchHypervisor(ctx context.Context, cfg Config) {
 	}
 	for {
 		err := repeatSurvey(ctx, cfg, publish)
-		if publish(Survey{Error: err.Error()}); !supervise.Sleep(ctx, surveyInterval) {
+		publish(Survey{Error: err.Error()})
+		if !supervise.Sleep(ctx, surveyInterval) {
 			return
 		}
 	}
@@ -285,7 +286,8 @@ func (j *job) findHost() (string, whereabouts) {
 	}
 	w := locate(d.Machine().Name, nodes, j.surveys.all())
 	w.pattern = d.Machine().Pattern
-	if w.strayed = j.cfg.strayHost(d, w.surveys); known.Left {
+	w.strayed = j.cfg.strayHost(d, w.surveys)
+	if known.Left {
 		w.left = known.Host
 	}
 	return w.host(last), w

@@ -38,7 +38,8 @@ func (m objectMethod) run(ctx context.Context, j *job, r request, p *meter.Progr
 		return result{err: err, update: func(*State) {}}
 	}
 	j.report(func(s *State) {
-		if s.Features = o.Features; o.CompareTime > 0 {
+		s.Features = o.Features
+		if o.CompareTime > 0 {
 			s.Until = p.Started.Add(o.CompareTime + s.Took)
 		}
 		pass.Begin(&s.Findings, s.CompleteTo.IsZero(), !s.Troubled.IsZero())
@@ -117,7 +118,8 @@ func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*obj
 	if err != nil {
 		return nil, err
 	}
-	if o.Features, err = written.currentFeatures(ctx); err != nil {
+	o.Features, err = written.currentFeatures(ctx)
+	if err != nil {
 		return nil, err
 	}
 	atTarget := j.dataset.record(to, written.Store)
@@ -146,7 +148,8 @@ func (s *State) finishFull(started time.Time, done objects.Result, err error) {
 	if s.Condition == Blocked || err != nil && s.Failed == nil {
 		return
 	}
-	if s.Remainder = done.Remainder; done.Remainder == nil {
+	s.Remainder = done.Remainder
+	if done.Remainder == nil {
 		s.Full = started
 	}
 	if done.Remainder == nil || done.Unverified != nil {

@@ -179,7 +179,8 @@ func (r *pointRun) store(ctx context.Context, from backup.Source) (backup.Point,
 	point, err := r.points.Backup(ctx, from, r.full, r.progress)
 	if err == nil {
 		r.job.report(func(s *State) {
-			if s.Stored, s.Suspect = point.Serial, point.Suspect; s.Restored.Equal(r.restored) {
+			s.Stored, s.Suspect = point.Serial, point.Suspect
+			if s.Restored.Equal(r.restored) {
 				s.Restored = time.Time{}
 			}
 		})
@@ -262,7 +263,8 @@ type storedPoints struct {
 
 // open opens the recovery points for reading. The caller must close them. See Dataset.Restorable for the arguments.
 func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(error)) (s storedPoints, err error) {
-	if s.target, err = m.Target(from); err != nil {
+	s.target, err = m.Target(from)
+	if err != nil {
 		return s, err
 	}
 	at, err := m.read(ctx, s.target)
@@ -276,7 +278,8 @@ func (m pointMethod) open(ctx context.Context, from string, skipDamaged func(err
 	if err != nil {
 		return s, err
 	}
-	if s.list, err = s.ReadablePoints(ctx, skipDamaged); err != nil {
+	s.list, err = s.ReadablePoints(ctx, skipDamaged)
+	if err != nil {
 		s.Close()
 	}
 	m.date(s.list)

@@ -338,7 +338,8 @@ func (m pointMethod) expireListed(ctx context.Context, r *pointRun, source point
 	r.missesObjects = !r.job.status().Damage.explains(lost, nil)
 	expired := source.expire(ctx, r)
 	left, err := r.points.Points(ctx)
-	if m.date(left); err != nil || len(left) == 0 {
+	m.date(left)
+	if err != nil || len(left) == 0 {
 		return cmp.Or(expired, err)
 	}
 	catalog := words.Each(append(left, lost...), func(p backup.Point) time.Time { return p.Time.UTC() })

@@ -111,7 +111,8 @@ func (r *pointRun) openIfComplete(ctx context.Context, o backup.Options, serial 
 			r.points = points
 			return false, nil
 		}
-		if points.Close(); err != nil {
+		points.Close()
+		if err != nil {
 			return false, err
 		}
 	}

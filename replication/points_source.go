@@ -107,7 +107,8 @@ func (j *job) ownAtSource(ctx context.Context, home target) {
 	at := j.dataset.record(j.target, home.Store)
 	for {
 		r, _, err := at.Read(ctx)
-		if j.seen(r, err); err == nil {
+		j.seen(r, err)
+		if err == nil {
 			err = j.confirmDirection(ctx, j.direction(), home)
 		}
 		if _, moved := errors.AsType[*reversedError](err); !moved && !j.lacksSource(j.direction()) {
@@ -140,7 +141,8 @@ func (m pointMethod) atSource(ctx context.Context, j *job, r request) (_ pointMe
 		<-ctx.Done()
 		return m, ctx.Err()
 	}
-	if m.Dataset, err = m.directed(r.direction.Source); err != nil {
+	m.Dataset, err = m.directed(r.direction.Source)
+	if err != nil {
 		return m, &objects.BlockedError{Reason: err.Error()}
 	}
 	return m, j.confirmDirection(ctx, r.direction, r.home)

@@ -203,7 +203,8 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, i int, c
 	size, _ := safepath.Size(ctx, dir) // it is only shown
 	result := Prepared{LastCommit: done.LastCommit, Size: size}
 	var log RestoredDatabase
-	switch log.check(done, c.Until, known); log.Log {
+	log.check(done, c.Until, known)
+	switch log.Log {
 	case LogPartial:
 		return Prepared{}, fmt.Errorf("the log of %s in %s has a gap: found it up to %s, expected %s: restore to an earlier time with --at",
 			m.Name, c.Store, utcSecond(latest(result.LastCommit, base.End)), utcSecond(c.Until))

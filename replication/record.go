@@ -190,7 +190,8 @@ func (r *Replicator) Renew(ctx context.Context, dataset string) error {
 			return nil
 		}
 		rejected, _, err := at.Read(ctx)
-		if renewed[i] = errors.Is(err, store.ErrUntrusted); !renewed[i] {
+		renewed[i] = errors.Is(err, store.ErrUntrusted)
+		if !renewed[i] {
 			return err
 		}
 		claimed := directionOf(rejected)

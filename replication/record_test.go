@@ -98,7 +98,8 @@ func (s *siege) plant(text []byte) {
 // restart starts a node after an attack. Without its folder, it has only the entries of the cluster.
 func (s *siege) restart(node string, keepsFolder bool, attack func()) {
 	s.stop()
-	if attack(); !keepsFolder {
+	attack()
+	if !keepsFolder {
 		s.cfg.Folder = s.t.TempDir()
 	}
 	s.r, s.stop = s.node(s.t, node)

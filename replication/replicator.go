@@ -104,7 +104,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		})
 		r.reconcileMembers(ctx)
 		stopWatching()
-		if stopFollowing(); ctx.Err() != nil {
+		stopFollowing()
+		if ctx.Err() != nil {
 			return nil
 		}
 	}

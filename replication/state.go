@@ -102,7 +102,8 @@ func (s *State) setDirection(to Direction) {
 		return
 	}
 	before, points := s.Findings, s.PointState
-	if s.begin(to); before.History.Store != to.Source {
+	s.begin(to)
+	if before.History.Store != to.Source {
 		s.History = before.History
 	}
 	s.Conflicts, s.Collected, s.PointState = before.Conflicts, before.Collected, points

@@ -116,7 +116,8 @@ type inspection struct {
 
 // inspection returns store.ErrNoVersions for a directory.
 func (d Dataset) inspection(target Location) (i inspection, err error) {
-	if i.method, err = d.method().points(); err != nil {
+	i.method, err = d.method().points()
+	if err != nil {
 		return i, err
 	}
 	if target.Dir != "" {
@@ -242,7 +243,8 @@ func (j *job) checkVersions(ctx context.Context, search depth) error {
 	}
 	if search == everything || found != nil {
 		j.report(func(s *State) {
-			if s.Versions = (VersionState{start, found}); before != nil && found == nil {
+			s.Versions = (VersionState{start, found})
+			if before != nil && found == nil {
 				s.Locks.Due = time.Time{} // the finding has stopped the extension
 			}
 		})

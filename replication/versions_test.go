@@ -36,7 +36,8 @@ func newAttackRig(t *testing.T, server *storetest.Server, lock time.Duration) *a
 	rig.dataset.Targets, rig.dataset.MaxChange = []Location{rig.target}, 1
 	rig.dataset.Points.Retention = backup.Retention{Daily: 1}
 	var err error
-	if rig.home, err = rig.open(t.Context(), rig.target); err != nil {
+	rig.home, err = rig.open(t.Context(), rig.target)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return &attackRig{rig, storetest.Attacker{T: t, Client: server.Client(t), Bucket: settings.Bucket}, source}
@@ -224,7 +225,8 @@ func TestFailingListingRaisesAlarm(t *testing.T) {
 	now := time.Now()
 	s := Status{Lock: store.Lock{Period: time.Hour}, State: State{Condition: InSync}}
 	for age, want := range map[time.Duration]policy.AlarmCode{2 * time.Hour: "", 4 * time.Hour: policy.AlarmCopyUnverified} {
-		if s.Versions.Listed = now.Add(-age); s.copyAlarm(Dataset{}, now).Code != want {
+		s.Versions.Listed = now.Add(-age)
+		if s.copyAlarm(Dataset{}, now).Code != want {
 			t.Errorf("after %s, found %+v, expected %q", age, s.copyAlarm(Dataset{}, now), want)
 		}
 	}

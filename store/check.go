@@ -35,7 +35,8 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 	}()
 	if accepted {
 		write := func(condition string) (Object, error) { return put(condition, md5.Sum(body)) }
-		if f.ConditionalWrites, err = obeys(write, first.ETag, Absent, "00000000000000000000000000000000"); err != nil {
+		f.ConditionalWrites, err = obeys(write, first.ETag, Absent, "00000000000000000000000000000000")
+		if err != nil {
 			return f, err
 		}
 	}
@@ -54,11 +55,13 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 		return f, err
 	}
 	f.PlainETags = first.ETag == fmt.Sprintf("%x", md5.Sum(body)) && part.ETag == first.ETag
-	if f.Versioning, err = s.Versioned(ctx); err != nil && !errors.Is(err, ErrCredentials) {
+	f.Versioning, err = s.Versioned(ctx)
+	if err != nil && !errors.Is(err, ErrCredentials) {
 		return f, err
 	}
 	if b, is := s.(*bucket); is && (f.Versioning || b.lock.Period > 0) {
-		if f.DefaultRetention, err = b.checkLockSettings(ctx); err == nil && b.lock.Period > 0 {
+		f.DefaultRetention, err = b.checkLockSettings(ctx)
+		if err == nil && b.lock.Period > 0 {
 			err = b.proveLock(ctx)
 			f.Lock = err == nil
 		}

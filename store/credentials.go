@@ -88,7 +88,8 @@ func (k *keychain) load() error {
 		return nil
 	}
 	from, err := readProfile(k.file, k.profile)
-	if k.read = nil; err == nil {
+	k.read = nil
+	if err == nil {
 		k.read, k.session = now, newSession(from)
 	}
 	return err

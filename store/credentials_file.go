@@ -109,7 +109,8 @@ func runProcess(ctx context.Context, file, command string) (v credentials.Value,
 	for i := range argv {
 		argv[i] = quoted.ReplaceAllString(argv[i], "$1$2")
 	}
-	if argv[0], err = exec.LookPath(argv[0]); err != nil {
+	argv[0], err = exec.LookPath(argv[0])
+	if err != nil {
 		return v, errors.New("its first word is not an executable program")
 	}
 	output, err := bounded.Program{Argv: argv, Env: os.Environ()}.Output(ctx)

@@ -37,7 +37,8 @@ func TestOnlyNamedLinksAreFollowed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if storetest.Put(t, d, "named/x", "x"); len(storetest.Keys(t, d, "named/")) != 1 {
+	storetest.Put(t, d, "named/x", "x")
+	if len(storetest.Keys(t, d, "named/")) != 1 {
 		t.Error("the named folder is not listed")
 	}
 	if _, err := d.Stat(t.Context(), "other/x"); !errors.Is(err, store.ErrNotFound) {

@@ -31,7 +31,8 @@ func (w *way) permissions() ([]permission, error) {
 	all := make([]permission, len(w.folders))
 	for i, f := range w.folders {
 		var err error
-		if all[i], err = permissionOfFile(f.File); err != nil {
+		all[i], err = permissionOfFile(f.File)
+		if err != nil {
 			return nil, err
 		}
 	}

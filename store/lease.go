@@ -257,7 +257,8 @@ func (l *Lease) read(ctx context.Context) error {
 func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	next.Owner, next.State = l.Owner, l.State()
 	next.Renewal, next.Renewed, next.Yields = rand.Text(), time.Now(), l.Delay() > 0
-	if next.Released = ""; l.idle.begin() {
+	next.Released = ""
+	if l.idle.begin() {
 		next.Released = next.Renewal
 	}
 	sent := time.Now()
@@ -325,7 +326,8 @@ func ChangeOrders(ctx context.Context, records Records, change func(json.RawMess
 		} else if refusals == attempts || !supervise.Sleep(ctx, conflictPause) {
 			return errUnchanged
 		}
-		if r.Orders, err = change(r.Orders); err != nil {
+		r.Orders, err = change(r.Orders)
+		if err != nil {
 			return err
 		}
 		if _, err = records.Write(ctx, r, former); !errors.Is(err, ErrChanged) {

@@ -32,7 +32,8 @@ func TestReleasedLease(t *testing.T) {
 			run(a, "a", func(ctx context.Context, l *store.Lease) {
 				l.Rest()
 				<-order
-				if l.Resume(ctx); ctx.Err() == nil {
+				l.Resume(ctx)
+				if ctx.Err() == nil {
 					o.work("a")(ctx)
 				}
 			})

@@ -253,7 +253,8 @@ func (s *remote) Open(ctx context.Context, key string, part Range) (io.ReadClose
 		_ = r.Close()
 		return nil, Object{}, err
 	}
-	if r.left = max(0, m.Object.Size-part.Offset); part.Length > 0 {
+	r.left = max(0, m.Object.Size-part.Offset)
+	if part.Length > 0 {
 		r.left = min(r.left, part.Length)
 	}
 	return r, m.Object, nil

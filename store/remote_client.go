@@ -51,7 +51,8 @@ func (c *Client) Open(name, dir string, servers []Peer) (Store, error) {
 	for _, p := range servers {
 		id := fmt.Sprint(p)
 		if c.nodes[id] == nil {
-			if c.nodes[id], err = newServingNode(p, key); err != nil {
+			c.nodes[id], err = newServingNode(p, key)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -68,7 +68,8 @@ func (s *retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Obj
 						return err
 					}
 					after = cmp.Or(o.Key, after) // not the greatest key: the server has its own order
-					if supervise.Progressed(ctx); !yield(o, err) {
+					supervise.Progressed(ctx)
+					if !yield(o, err) {
 						return nil
 					}
 				}
@@ -133,7 +134,8 @@ type download struct {
 func (d *download) Read(p []byte) (n int, err error) {
 	failed := d.store.repeat(d.ctx, func() error {
 		if d.body == nil {
-			if d.body, err = d.rest(); err != nil {
+			d.body, err = d.rest()
+			if err != nil {
 				return err
 			}
 		}
@@ -155,7 +157,8 @@ func (d *download) rest() (io.ReadCloser, error) {
 	r := d.wanted
 	r.Offset += d.done
 	if r.Length > 0 {
-		if r.Length -= d.done; r.Length == 0 {
+		r.Length -= d.done
+		if r.Length == 0 {
 			return http.NoBody, nil
 		}
 	}

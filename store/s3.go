@@ -303,7 +303,8 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 		return Object{}, err
 	}
 	opt := options(w.Header, w.If)
-	if opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, w.Key); err != nil {
+	opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, w.Key)
+	if err != nil {
 		return Object{}, err
 	}
 	opt.DisableContentSha256 = true // the MD5 protects the content, and its header is signed
@@ -362,7 +363,8 @@ func (b *bucket) Copy(ctx context.Context, from Object, to string) error {
 func (b *bucket) copy(ctx context.Context, from Object, to string) (err error) {
 	src := minio.CopySrcOptions{Bucket: b.name, Object: from.Key, MatchETag: from.ETag}
 	dst := minio.CopyDestOptions{Bucket: b.name, Object: to}
-	if dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, to); err != nil {
+	dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, to)
+	if err != nil {
 		return err
 	}
 	ctx = copying(ctx, from.Size)
@@ -395,7 +397,8 @@ func (b *bucket) StartUpload(ctx context.Context, key string, header map[string]
 		return Upload{}, err
 	}
 	opt := options(header, "")
-	if opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, key); err != nil {
+	opt.Mode, opt.RetainUntilDate, err = b.lockOf(ctx, key)
+	if err != nil {
 		return Upload{}, err
 	}
 	id, err := b.core.NewMultipartUpload(ctx, b.name, key, opt)

@@ -75,7 +75,8 @@ func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[
 		flush := func(before int) bool {
 			slices.SortFunc(queue, func(a, b *pending) int { return cmp.Compare(a.Key(), b.Key()) })
 			for ; len(queue) > 0 && queue[0].last < before; queue = queue[1:] {
-				if delete(open, queue[0].Key()); !yield(queue[0].sorted(), nil) {
+				delete(open, queue[0].Key())
+				if !yield(queue[0].sorted(), nil) {
 					return false
 				}
 			}
@@ -94,7 +95,8 @@ func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[
 				queue = append(queue, open[o.Key])
 			}
 			p := open[o.Key]
-			if p.History, p.last = append(p.History, b.version(o)), n; n%page == 0 && !flush(n-2*page) {
+			p.History, p.last = append(p.History, b.version(o)), n
+			if n%page == 0 && !flush(n-2*page) {
 				return
 			}
 		}
@@ -177,7 +179,8 @@ func (b *bucket) Revive(ctx context.Context, v Version, header map[string]string
 		return b.wrap("copy", v.Key, errors.New("it is larger than 5 GiB"))
 	}
 	dst := minio.CopyDestOptions{Bucket: b.name, Object: v.Key, ReplaceMetadata: header != nil, UserMetadata: header}
-	if dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, v.Key); err == nil {
+	dst.Mode, dst.RetainUntilDate, err = b.lockOf(ctx, v.Key)
+	if err == nil {
 		_, err = b.core.Client.CopyObject(copying(ctx, v.Size), dst, minio.CopySrcOptions{Bucket: b.name, Object: v.Key, VersionID: v.Version})
 	}
 	return b.wrap("copy", v.Key, err)

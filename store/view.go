@@ -92,7 +92,8 @@ func (v *view) List(ctx context.Context, prefix, after string) iter.Seq2[Object,
 				return
 			}
 			if i := v.pick(h); i >= 0 && !h[i].Marker {
-				if v.remember(h[i]); !yield(h[i].Object, nil) {
+				v.remember(h[i])
+				if !yield(h[i].Object, nil) {
 					return
 				}
 			}

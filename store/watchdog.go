@@ -69,7 +69,8 @@ func newTransfer(ctx context.Context, limit time.Duration) *transfer {
 func (t *transfer) addWaits(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.waits += n; t.waits > 0 {
+	t.waits += n
+	if t.waits > 0 {
 		t.timer.Reset(t.limit)
 	} else {
 		t.timer.Stop()

@@ -45,13 +45,15 @@ func Diff(a, b *Zone) Difference {
 }
 
 func (d *Difference) remove(c *cursor) {
-	if d.RemovedCount++; d.RemovedCount <= maxDiff {
+	d.RemovedCount++
+	if d.RemovedCount <= maxDiff {
 		d.Removed = append(d.Removed, c.text())
 	}
 }
 
 func (d *Difference) add(c *cursor) {
-	if d.AddedCount++; d.AddedCount <= maxDiff {
+	d.AddedCount++
+	if d.AddedCount <= maxDiff {
 		d.Added = append(d.Added, c.text())
 	}
 }

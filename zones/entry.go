@@ -62,7 +62,8 @@ func (e *entries) next() (entry, error) {
 				break
 			}
 		}
-		switch n.text = e.text; {
+		n.text = e.text
+		switch {
 		case !n.syntax.hasContent:
 			continue
 		case n.text[0] == '(':
@@ -137,7 +138,8 @@ func (s *lineScan) scan(line []byte) error {
 			}
 		case ')':
 			if !quoted {
-				if s.parens--; s.parens < 0 {
+				s.parens--
+				if s.parens < 0 {
 					return errCloses
 				}
 			}

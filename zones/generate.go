@@ -22,7 +22,8 @@ func (s *source) generate(args []string) {
 		s.errorf("$GENERATE %q: %v", args[0], err)
 		return
 	}
-	if s.p.generate -= (stop-start)/step + 1; s.p.generate < 0 {
+	s.p.generate -= (stop-start)/step + 1
+	if s.p.generate < 0 {
 		s.errorf("$GENERATE makes more than %d records in the zone", maxGenerated)
 		return
 	}
@@ -43,7 +44,8 @@ func (s *source) generate(args []string) {
 			s.errorf("$GENERATE: %v", err)
 			return
 		}
-		if s.record(e); s.p.b.report.full() {
+		s.record(e)
+		if s.p.b.report.full() {
 			return
 		}
 		s.p.b.pace.tick()

@@ -29,7 +29,8 @@ func readHead(text []byte) (h head) {
 			h.alone = n == 0
 			return h
 		}
-		if h.typ = readType(w); h.typ != 0 { // before TTLs: DS and MD look like units
+		h.typ = readType(w)
+		if h.typ != 0 { // before TTLs: DS and MD look like units
 			h.end = i
 			return h
 		}
@@ -56,7 +57,8 @@ func readType(w []byte) uint16 {
 		return 0
 	}
 	for i, c := range w {
-		if up[i] = c; 'a' <= c && c <= 'z' {
+		up[i] = c
+		if 'a' <= c && c <= 'z' {
 			up[i] = c - 'a' + 'A'
 		}
 	}

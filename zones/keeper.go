@@ -204,7 +204,8 @@ func readAgain(spec Spec, served *Loaded, opt Options) (*Zone, *reading, error) 
 // load selects the version of a zone to serve.
 func (k *Keeper) load(spec Spec, served Loaded, kept []Version, accept bool, opt Options) Loaded {
 	l := Loaded{Spec: spec}
-	if l.Err = spec.KeyErr; l.Err != nil {
+	l.Err = spec.KeyErr
+	if l.Err != nil {
 		return l // resolvers try another node after SERVFAIL, but may cache an unsigned answer as bogus
 	}
 	opt = spec.Options(opt.Yield)

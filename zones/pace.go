@@ -16,7 +16,8 @@ func newPacer(yield func()) *pacer { return &pacer{yield: yield, last: time.Now(
 
 // tick must be called after each few microseconds of work, such as a record.
 func (p *pacer) tick() {
-	if p.ticks++; p.ticks%16 == 0 {
+	p.ticks++
+	if p.ticks%16 == 0 {
 		p.check()
 	}
 }

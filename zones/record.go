@@ -222,7 +222,8 @@ func (p *recordParser) pack(rr dns.RR, text []byte) (record, error) {
 		rec.warning = "a string longer than 255 octets is split, which named and NSD refuse"
 	}
 	if rec.typ == dns.TypeSVCB || rec.typ == dns.TypeHTTPS {
-		if rec.warning, err = checkSvcParams(rec.rdata); err != nil {
+		rec.warning, err = checkSvcParams(rec.rdata)
+		if err != nil {
 			return record{}, err
 		}
 	}

@@ -119,7 +119,8 @@ type chainBuilder struct {
 func (b *chainBuilder) reserve(z *Zone) {
 	names, signatures, octets := 0, 3*len(b.signer.keys), 0
 	z.Walk(func(owner []byte, sets []RRset, flags NodeFlags) bool {
-		if b.pace.tick(); inChain(flags) {
+		b.pace.tick()
+		if inChain(flags) {
 			names, signatures, octets = names+1, signatures+len(sets)+1, octets+len(owner)
 		}
 		return true
@@ -186,7 +187,8 @@ func (b *chainBuilder) sign(owner []byte, set RRset) {
 		sum := sha256.Sum256(b.message)
 		id := signatureID(sum[:])
 		signature := b.reusable.get(id)
-		if b.pace.tick(); signature == nil {
+		b.pace.tick()
+		if signature == nil {
 			signature = k.sign(b.message[:size])
 			b.pace.check()
 		}

@@ -124,7 +124,8 @@ func (k *Keeper) SaveSignatures(served []*Zone, failed ...string) error {
 			continue
 		}
 		path := k.store.signaturesPath(z.name)
-		if saved[path] = z.chain; k.savedChains[path] == z.chain {
+		saved[path] = z.chain
+		if k.savedChains[path] == z.chain {
 			continue
 		}
 		if err := writeSignatures(path, z.chain); err != nil {

@@ -233,7 +233,8 @@ func (s store) save(ctx context.Context, all []*pendingVersion, listErr error) {
 		if err == nil {
 			err = os.Rename(tmp, s.path(v.zone.name, next))
 		}
-		if fail(v, err); err != nil {
+		fail(v, err)
+		if err != nil {
 			os.Remove(tmp)
 			continue
 		}
@@ -258,7 +259,8 @@ func obsolete(kept []Version, next rolledBack) []Version {
 	var line, aside, gone []Version
 	limit := next.before
 	for _, v := range kept {
-		switch v.head(); {
+		v.head()
+		switch {
 		case v.copyOf != 0:
 			gone = append(gone, v)
 		case v.Number <= limit:

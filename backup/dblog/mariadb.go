@@ -255,7 +255,8 @@ func binlogFiles(ctx context.Context, client *sql.DB) ([]binlogFile, error) {
 // find finds the last file of which a part is stored.
 func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 	for _, f := range slices.Backward(files) {
-		if b.stream, err = b.streamOf(ctx, f.name); err != nil {
+		b.stream, err = b.streamOf(ctx, f.name)
+		if err != nil {
 			return err
 		}
 		later, err := b.laterStream(ctx)
@@ -266,7 +267,8 @@ func (b *binlog) find(ctx context.Context, files []binlogFile) (err error) {
 			return ErrGap
 		}
 		b.file = f.name
-		if b.stored, err = b.Log.last(ctx, b.stream, f.size); err != nil {
+		b.stored, err = b.Log.last(ctx, b.stream, f.size)
+		if err != nil {
 			return err
 		}
 		switch {

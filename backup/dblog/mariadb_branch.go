@@ -25,7 +25,8 @@ var validRestoreID = regexp.MustCompile(`^[A-Z2-7]{12}$`)
 func (m *mariaDB) identified(ctx context.Context, client *sql.DB) (*mariaDB, error) {
 	found, err := list(ctx, client, "SELECT table_comment FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'pharos_restore'")
 	own := *m
-	if own.restoreID = strings.Join(found, ""); len(found) > 0 && !validRestoreID.MatchString(own.restoreID) {
+	own.restoreID = strings.Join(found, "")
+	if len(found) > 0 && !validRestoreID.MatchString(own.restoreID) {
 		return nil, fmt.Errorf("found the comment %.80q of the table mysql.pharos_restore, expected the ID of a restore", own.restoreID)
 	}
 	return &own, err

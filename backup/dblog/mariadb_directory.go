@@ -56,7 +56,8 @@ var plainPath = regexp.MustCompile(`^[-+.,:=\w/]{1,93}$`)
 
 // checkDirectory returns an error if a restore to a path would fail for a reason that is known before it writes.
 func checkDirectory(path string, files bool) (d serverDirectory, err error) {
-	if d.path, err = filepath.Abs(path); err != nil {
+	d.path, err = filepath.Abs(path)
+	if err != nil {
 		return d, err
 	}
 	if !plainPath.MatchString(d.path) {

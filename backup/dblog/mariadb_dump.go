@@ -75,7 +75,8 @@ func (m *mariaDB) startDump(ctx context.Context) (*BaseBackup, error) {
 		}
 		_ = client.Close()
 	}}
-	if d.snapshot, err = client.Conn(ctx); err == nil {
+	d.snapshot, err = client.Conn(ctx)
+	if err == nil {
 		err = m.takeSnapshot(ctx, d)
 	}
 	var stream string

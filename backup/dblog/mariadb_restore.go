@@ -32,7 +32,8 @@ func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err er
 		return m.restoreDirectory(ctx, r)
 	}
 	empty := &mariaDB{Options{Log: m.Log}}
-	if empty.DSN, err = database.ReadDSN(r.DSNFile); err != nil {
+	empty.DSN, err = database.ReadDSN(r.DSNFile)
+	if err != nil {
 		return done, err
 	}
 	base := bufio.NewReader(r.Base)
@@ -223,7 +224,8 @@ func (m *mariaDB) scanFile(ctx context.Context, stream string, end *replayEnd, t
 		if err != nil {
 			return err
 		}
-		if end.scan(c); end.proven {
+		end.scan(c)
+		if end.proven {
 			break
 		}
 	}

@@ -39,10 +39,12 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := Log{}
-	if log.Key, err = backup.ReadKey(keyFile); err != nil {
+	log.Key, err = backup.ReadKey(keyFile)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if log.Store, err = store.OpenDir(filepath.Join(disk, "store")); err != nil {
+	log.Store, err = store.OpenDir(filepath.Join(disk, "store"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())

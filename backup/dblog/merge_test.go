@@ -180,7 +180,8 @@ func TestMergeIsNoAttack(t *testing.T) {
 		for _, p := range want {
 			wanted = append(wanted, l.Prefix+p.key())
 		}
-		if slices.Sort(keys); !slices.Equal(keys, wanted) {
+		slices.Sort(keys)
+		if !slices.Equal(keys, wanted) {
 			t.Errorf("found tampering with %q, expected %q", keys, wanted)
 		}
 	}
@@ -256,7 +257,8 @@ func TestObjectsOfAYear(t *testing.T) {
 		}
 		expectLog(t, l, "s", content)
 		year := (objects[rounds-1] - objects[1]) * roundsAYear / (rounds - 2)
-		if t.Logf("RESULT %d bytes a second: %d objects after each merge, so at most %d in a year", size, objects, year); year >= 100_000 {
+		t.Logf("RESULT %d bytes a second: %d objects after each merge, so at most %d in a year", size, objects, year)
+		if year >= 100_000 {
 			t.Error("expected under 100,000")
 		}
 	}

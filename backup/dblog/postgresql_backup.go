@@ -57,7 +57,8 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		defer s.close()
 		err = errors.New("internal error") // after a panic
 		defer func() { w.CloseWithError(err) }()
-		if b.End, err = copyBase(ctx, s.replication, settings, w); err != nil {
+		b.End, err = copyBase(ctx, s.replication, settings, w)
+		if err != nil {
 			return fmt.Errorf("base backup: %w", err)
 		}
 		return nil

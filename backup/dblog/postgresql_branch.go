@@ -94,7 +94,8 @@ func standingOf(system string, now history, all [][]history) standing {
 
 // compare returns the history of the server, its standing, and the name of the last generation.
 func (s *stream) compare(ctx context.Context, system string, timeline int32) (now history, _ standing, generation string, err error) {
-	if now.timeline = timeline; timeline > 1 {
+	now.timeline = timeline
+	if timeline > 1 {
 		file, err := pglogrepl.TimelineHistory(ctx, s.replication, timeline)
 		if err != nil {
 			return now, 0, "", err
@@ -127,7 +128,8 @@ func (s *stream) join(ctx context.Context, system string, timeline int32) (gener
 			return "", nil, err
 		}
 	}
-	if now.takeover = (takeover{s.Last, time.Now().UTC()}); is != restoredServer {
+	now.takeover = (takeover{s.Last, time.Now().UTC()})
+	if is != restoredServer {
 		now.Before.Time = time.Time{}
 	}
 	if is != storedServer && timeline > 1 { // the first timeline has no history

@@ -37,7 +37,8 @@ func newDataDirectory(path string, size int64) (_ dataDirectory, err error) {
 	if err != nil {
 		return d, err
 	}
-	if d.lock, err = d.Open("."); err == nil {
+	d.lock, err = d.Open(".")
+	if err == nil {
 		err = d.prepare(size)
 	}
 	if err != nil {

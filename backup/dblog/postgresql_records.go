@@ -64,7 +64,8 @@ func (s *scanner) page(p []byte, found func(end uint64, t time.Time)) {
 	s.started = true
 	for at < pageSize {
 		if s.missing == 0 {
-			if s.missing = int(binary.LittleEndian.Uint32(p[at:])); s.missing == 0 {
+			s.missing = int(binary.LittleEndian.Uint32(p[at:]))
+			if s.missing == 0 {
 				return
 			}
 			s.record, s.start = s.record[:0], s.next+uint64(at)

@@ -55,7 +55,8 @@ func (p *postgreSQL) restore(ctx context.Context, r Restore, complete func(dataD
 	}
 	owner := info.Sys().(*syscall.Stat_t)
 	w := &segments{root: dir.Root, uid: int(owner.Uid), gid: int(owner.Gid), at: r.At, progress: r.Progress}
-	if w.needs, err = baseRequirements(dir.Root); err != nil {
+	w.needs, err = baseRequirements(dir.Root)
+	if err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
 	for _, pattern := range []string{"base/*/*_init", "pg_tblspc/*/*/*/*_init"} {
@@ -251,7 +252,8 @@ func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all [
 		if h.timeline <= s.timeline || s.done.End.Position < max(position(walStream(system, parent.timeline), parent.end), h.Before.Position) {
 			continue
 		}
-		if s.done.Reached = !s.at.After(h.Before.Time); s.done.Reached { // the abandoned timeline was read to its end
+		s.done.Reached = !s.at.After(h.Before.Time)
+		if s.done.Reached { // the abandoned timeline was read to its end
 			break
 		}
 		stream := walStream(system, h.timeline)
@@ -259,7 +261,8 @@ func (s *segments) lookBeyond(ctx context.Context, log Log, system string, all [
 		if err != nil {
 			return err
 		}
-		if s.done.Reached = first.After(s.at); first.IsZero() {
+		s.done.Reached = first.After(s.at)
+		if first.IsZero() {
 			s.done.End.Position = position(stream, end)
 		}
 	}

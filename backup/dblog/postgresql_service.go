@@ -61,7 +61,10 @@ func mergeConfiguration(host map[string]string, backup func(name string) string)
 	for _, name := range slices.Sorted(maps.Keys(host)) {
 		if strings.ContainsFunc(host[name], func(r rune) bool { return r < '\t' || r > '\r' && r < ' ' }) { // as after encryption
 			c.damaged = append(c.damaged, name)
-		} else if c.files[name] = host[name]; name != autoConfig && host[name] != backup(name) {
+			continue
+		}
+		c.files[name] = host[name]
+		if name != autoConfig && host[name] != backup(name) {
 			c.differs = append(c.differs, name)
 		}
 	}
@@ -91,7 +94,8 @@ func (c *serviceFiles) mergeSystemSettings(host, backup []setting) {
 	for _, s := range host {
 		runsCode := foreignSetting.MatchString(s.name) || loadingSetting.MatchString(s.name)
 		drop := runsCode && unknown(s) || otherArchive && s.name == "archive_mode"
-		if c.add(autoConfig, s, !drop); !drop && unknown(s) && s.name != pairSetting {
+		c.add(autoConfig, s, !drop)
+		if !drop && unknown(s) && s.name != pairSetting {
 			c.differs = append(c.differs, s.name)
 		}
 	}

@@ -181,7 +181,8 @@ func (l Log) firstCommit(ctx context.Context, stream string, from uint64, after 
 			return first, read, err
 		}
 		read += uint64(len(c.data))
-		if s.scan(c.data, found); !first.IsZero() {
+		s.scan(c.data, found)
+		if !first.IsZero() {
 			return first, read, nil
 		}
 	}

@@ -67,14 +67,16 @@ type staged struct {
 // openStaged opens a directory without locking it.
 func openStaged(path string) (d *staged, err error) {
 	d = &staged{}
-	if d.path, err = filepath.Abs(path); err != nil {
+	d.path, err = filepath.Abs(path)
+	if err != nil {
 		return nil, err
 	}
 	d.Root, err = safepath.OpenRoot(path)
 	if err != nil {
 		return nil, err
 	}
-	if d.lock, err = d.Open("."); err == nil {
+	d.lock, err = d.Open(".")
+	if err == nil {
 		err = d.readNote()
 	}
 	if err != nil {
@@ -170,7 +172,8 @@ func Fetch(ctx context.Context, engine database.Engine, log Log, r Restore, pres
 	if err != nil {
 		return done, err
 	}
-	if r.To, err = filepath.Abs(r.To); err != nil {
+	r.To, err = filepath.Abs(r.To)
+	if err != nil {
 		return done, err
 	}
 	replaced, err := safepath.Stat(present) // it may be missing

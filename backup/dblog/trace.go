@@ -144,7 +144,8 @@ func (p *postgreSQL) lastTime(ctx context.Context, part Piece) (last time.Time, 
 			}
 			data := c.data[:min(uint64(len(c.data)), part.To-read)]
 			read += uint64(len(data))
-			if s.scan(data, found); read == part.To {
+			s.scan(data, found)
+			if read == part.To {
 				break
 			}
 		}

@@ -42,7 +42,8 @@ func (u *uploads) add(ctx context.Context, l Log, p Piece, c content) {
 		defer cancel()
 		pauses := backoff.ExponentialBackOff{InitialInterval: interval, Multiplier: 2, MaxInterval: replies}
 		for l.addAfter(ctx, p, c, before) != nil {
-			if next.failed.Store(true); !supervise.Sleep(ctx, pauses.NextBackOff()) {
+			next.failed.Store(true)
+			if !supervise.Sleep(ctx, pauses.NextBackOff()) {
 				return
 			}
 		}

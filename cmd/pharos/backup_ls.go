@@ -37,7 +37,8 @@ restore, the command reads the copy directly.`,
 			return requireArgs("DATASET")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if r.At, err = parseState(cmd, at); err != nil {
+			r.At, err = parseState(cmd, at)
+			if err != nil {
 				return err
 			}
 			versions, err := asOf.time()
@@ -89,7 +90,8 @@ func (a *app) list(ctx context.Context, d replication.Dataset, r replication.Res
 	}{Entries: []listedEntry{}}
 	p := a.page()
 	r.Selected = func(point backup.Point, earlier []backup.Point) {
-		if result.Point = point.ShownTime(); a.output != "json" {
+		result.Point = point.ShownTime()
+		if a.output != "json" {
 			a.errPage().linef("Recovery point %s of %s:", backup.FormatTime(result.Point), d.Name)
 		}
 		a.warnOfPoint(point, earlier)

@@ -124,7 +124,8 @@ func answersIfAllUp(cfg *policy.Config) []ifAllUp {
 			continue
 		}
 		for i, choice := range answer.Choices {
-			if line.Answer = choiceWord(choice, hosts); i > 0 {
+			line.Answer = choiceWord(choice, hosts)
+			if i > 0 {
 				if line.Answer == choiceWord(answer.Choices[0], hosts) {
 					continue
 				}

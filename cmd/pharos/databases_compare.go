@@ -71,7 +71,8 @@ func (a *app) compareReplicas(ctx context.Context, d database.Config, sites []po
 	for i, site := range sites {
 		bar := a.progressBar()
 		found := d.Compare(ctx, site, func(p database.CompareProgress) { bar.drawText(p.Share(), p.String(), time.Now()) })
-		if bar.end(); ctx.Err() != nil {
+		bar.end()
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if all = append(all, found); len(found.Differences) > 0 {
@@ -96,7 +97,8 @@ func (a *app) compareReplicas(ctx context.Context, d database.Config, sites []po
 func (a *app) completeDryRun(ctx context.Context, c *api.Client, q plan.Request) (plan.Forecast, error) {
 	for bar := a.progressBar(); ; {
 		f, err := c.DryRunPlan(ctx, q)
-		if bar.end(); err != nil || f.Comparing == nil {
+		bar.end()
+		if err != nil || f.Comparing == nil {
 			return f, err
 		}
 		bar.drawText(f.Comparing.Share(), f.Comparing.String(), time.Now())

@@ -43,7 +43,8 @@ func (a *app) pairRunCmd(kind plan.Kind, cmd *cobra.Command) *cobra.Command {
 		return words.Each(s.Databases, func(d lag.Status) string { return d.Database })
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if f.Database = args[0]; f.Database == "" || f.Site == "" {
+		f.Database = args[0]
+		if f.Database == "" || f.Site == "" {
 			return usagef("expected NAME --to SITE")
 		}
 		return a.startRun(cmd.Context(), f)

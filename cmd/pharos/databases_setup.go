@@ -76,7 +76,8 @@ func (a *app) setUpDatabase(ctx context.Context, name string, f setupFlags) erro
 	f.Compare = words.Each(f.compare, func(name string) policy.NodeID { return policy.NodeID(name) })
 	used := words.Unique(append(settings.Purposes(d), database.Compare))
 	for _, p := range f.renew {
-		if f.Renew = append(f.Renew, database.Purpose(p)); !slices.Contains(used, database.Purpose(p)) {
+		f.Renew = append(f.Renew, database.Purpose(p))
+		if !slices.Contains(used, database.Purpose(p)) {
 			return usagef("--new-password %s: expected one of %s", p, words.And(used))
 		}
 	}

@@ -42,13 +42,16 @@ slower than the RTO goal.`,
 		Args:              requireArgs("PLAN"),
 		ValidArgsFunction: a.completePlans(drilledPlans),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.At, err = parseState(cmd, at); err != nil {
+			q.At, err = parseState(cmd, at)
+			if err != nil {
 				return err
 			}
-			if q.AsOf, err = asOf.time(); err != nil {
+			q.AsOf, err = asOf.time()
+			if err != nil {
 				return err
 			}
-			if q.Plan = args[0]; q.Keep < 0 || q.Keep > drill.MaxKeep {
+			q.Plan = args[0]
+			if q.Keep < 0 || q.Keep > drill.MaxKeep {
 				return usagef("--keep %s: expected at most %s", api.Duration(q.Keep), api.Duration(drill.MaxKeep))
 			}
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {

@@ -48,10 +48,12 @@ To return to an earlier time, use 'pharos restore'.
 			}
 			o := former.order
 			f := runFlags{Request: plan.Request{Kind: plan.Failover, Reason: o.Reason}, dryRun: o.DryRun, breakGlass: o.BreakGlass}
-			if f.At, err = parseTime("at", at, time.Now()); err != nil {
+			f.At, err = parseTime("at", at, time.Now())
+			if err != nil {
 				return err
 			}
-			if f.AsOf, err = asOf.time(); err != nil {
+			f.AsOf, err = asOf.time()
+			if err != nil {
 				return err
 			}
 			return a.runPlan(cmd.Context(), args[0], f)

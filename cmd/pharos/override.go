@@ -72,7 +72,8 @@ func (a *app) overrideSetCmd() *cobra.Command {
   pharos override set --service shop --site city-b --reason "patch day" --dry-run`,
 		ValidArgsFunction: a.complete(steeredNames),
 	}, func(args []string) (err error) {
-		if order.Key, args, err = scope.key(args); err != nil {
+		order.Key, args, err = scope.key(args)
+		if err != nil {
 			return err
 		}
 		for _, word := range args {

@@ -408,7 +408,8 @@ If no node at the new site can continue the run, the node of this command does.`
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			if a.decidesAlone = breakGlass == policy.RuleApprovals; breakGlass != "" && !a.decidesAlone {
+			a.decidesAlone = breakGlass == policy.RuleApprovals
+			if breakGlass != "" && !a.decidesAlone {
 				return usagef("--break-glass %s: expected approvals", breakGlass)
 			}
 			if g, is := selectGroup(ctx, c, args, onlyOpenGroup); is {

@@ -101,7 +101,8 @@ func TestOptionsOfRuns(t *testing.T) {
 		}
 	}
 	for line := range lines {
-		if parses(t, "option", line); strings.Contains(line, "$") {
+		parses(t, "option", line)
+		if strings.Contains(line, "$") {
 			t.Errorf("a shell would change %s", line)
 		}
 	}

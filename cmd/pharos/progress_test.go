@@ -25,7 +25,8 @@ func TestProgressBar(t *testing.T) {
 	var out strings.Builder
 	b := progressBar{w: &out, last: noon}
 	b.draw(a, noon.Add(time.Second))
-	if b.end(); out.Len() > 0 {
+	b.end()
+	if out.Len() > 0 {
 		t.Errorf("a short run printed %q", out.String())
 	}
 }

@@ -23,7 +23,8 @@ func TestWarningOfInconsistentPoint(t *testing.T) {
 		warning + "There is no consistent recovery point before it.\n":                        {point(0, "a.raw", "b\n")},
 	} {
 		var out strings.Builder
-		if (&app{err: &out, getenv: wide}).warnOfPoint(points[0], points[1:]); out.String() != want {
+		(&app{err: &out, getenv: wide}).warnOfPoint(points[0], points[1:])
+		if out.String() != want {
 			t.Errorf("found %q, want %q", out.String(), want)
 		}
 	}

@@ -62,10 +62,12 @@ func (a *app) restoreCmd() *cobra.Command {
 			return requireArgs("DATASET")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if r.At, err = parseState(cmd, at); err != nil {
+			r.At, err = parseState(cmd, at)
+			if err != nil {
 				return err
 			}
-			if r.Base, err = parseTime("base", base, time.Now()); err != nil {
+			r.Base, err = parseTime("base", base, time.Now())
+			if err != nil {
 				return err
 			}
 			versions, err := asOf.time()
@@ -170,7 +172,8 @@ func (a *app) warnOfMoves(ctx context.Context, c *api.Client, q plan.Request) er
 func (a *app) clone(ctx context.Context, cfg replication.Config, d replication.Dataset, name string, at time.Time) error {
 	bar, stop := a.startRestoreBar(ctx)
 	result, err := cfg.Clone(ctx, d, name, at, bar.progress)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	return a.printResult(result, func(p *page) {

@@ -17,7 +17,8 @@ import (
 func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
 	return query(ctx, s, func(m *Server) database.Condition {
 		c := database.Condition{Writable: !m.Fenced && (m.Source == "" || s.set.Engine.WritableReplicas), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source)}
-		if c.State = s.set.replicaState(s.site); m.Source == "" {
+		c.State = s.set.replicaState(s.site)
+		if m.Source == "" {
 			c.State = s.set.primaryState(s.site)
 		}
 		if s.set.Engine.PromotesLate {
@@ -57,7 +58,8 @@ func (s *Set) primaryState(site policy.SiteID) database.State {
 	}
 	switch written, counts := state.Written.(database.GTIDs); {
 	case counts:
-		if state.Waiting = linked && m.Required > 0; m.DiskStuck && len(written) > 0 {
+		state.Waiting = linked && m.Required > 0
+		if m.DiskStuck && len(written) > 0 {
 			written[0].Sequence++ // the position includes the transaction that it can't write
 		}
 	case linked:
@@ -114,7 +116,8 @@ func (s *Session) setFence(fenced bool) error {
 	if m.Source != "" && !fenced {
 		return errors.New("a replica must not accept writes")
 	}
-	if m.Fenced = fenced; m.Source == "" {
+	m.Fenced = fenced
+	if m.Source == "" {
 		s.set.Commit(s.site, false)
 	}
 	return nil
@@ -122,7 +125,8 @@ func (s *Session) setFence(fenced bool) error {
 
 func (s *Session) Adopt(ctx context.Context, swapped time.Time, reached string) error {
 	return s.change(ctx, "adopt", func(m *Server) error {
-		if m.Adopted = reached; m.Started.Before(swapped) {
+		m.Adopted = reached
+		if m.Started.Before(swapped) {
 			return errors.New("it still has its former data")
 		}
 		s.set.MakePrimary(s.site)
@@ -213,7 +217,8 @@ func (s *Session) StopWaiting(ctx context.Context) error { return s.Protect(ctx)
 
 func (s *Session) PrepareReplica(ctx context.Context, _ string) (started string, err error) {
 	err = s.change(ctx, "prepare", func(m *Server) error {
-		if m.InPair, started = true, s.started(); s.set.Engine.PromotesLate {
+		m.InPair, started = true, s.started()
+		if s.set.Engine.PromotesLate {
 			m.Required = 1
 		} else {
 			m.Fenced = true

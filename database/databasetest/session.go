@@ -46,7 +46,8 @@ func (c *Client) Stall() { c.stalls++ }
 func (c *Client) Connect(ctx context.Context, _ *database.Config, m database.Member) (replicaset.Session, error) {
 	s := &Session{client: c, set: c.Set, site: m.Site, server: c.Set.Servers[m.Site]}
 	err := c.Do("", func() error {
-		if s.stalls = c.stalls; !s.arrives(ctx) || !s.server.Up() {
+		s.stalls = c.stalls
+		if !s.arrives(ctx) || !s.server.Up() {
 			return ErrUnreachable
 		}
 		s.boots, s.last = s.server.Boots, time.Now()
@@ -156,7 +157,8 @@ func (s *Session) Lock(ctx context.Context) error {
 
 func (s *Session) Unlock(ctx context.Context) error {
 	return s.command(ctx, "", func() error {
-		if s.locked = false; s.server.lock == s {
+		s.locked = false
+		if s.server.lock == s {
 			s.server.lock = nil
 		}
 		return nil

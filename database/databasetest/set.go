@@ -190,7 +190,8 @@ func (s *Set) Acknowledge(site policy.SiteID) (number int, acknowledged bool) {
 		return 0, false
 	}
 	if s.Waits(site) {
-		if s.receive(s.Failover.Other(site)); m.Third {
+		s.receive(s.Failover.Other(site))
+		if m.Third {
 			m.confirmed, m.startLog = len(m.Log), nil
 		}
 		if m.confirmed < m.waiting {
@@ -236,7 +237,8 @@ func (s *Set) receive(site policy.SiteID) {
 		if len(m.Log) < len(source.Log) {
 			m.Log = append(slices.Clip(m.Log), source.Log[len(m.Log):]...)
 		}
-		if m.Complete, m.branch = time.Now(), source.branch; source.Source != "" {
+		m.Complete, m.branch = time.Now(), source.branch
+		if source.Source != "" {
 			m.Complete = source.Complete
 		}
 		if s.Engine.PromotesLate { // its fence is a transaction

@@ -24,7 +24,8 @@ var shownDatabases = []database.Config{{Name: "orders", Failover: &database.Fail
 
 // overviewOf returns the overview of a pair with its primary at a, unless s names another site.
 func overviewOf(s Status, members ...lag.Member) Overview {
-	if s.Database = "orders"; s.Primary == "" {
+	s.Database = "orders"
+	if s.Primary == "" {
 		s.Primary = "a"
 	}
 	return Overviews(shownDatabases, []Status{s}, nil, []lag.Status{{Database: "orders", Members: members}}, shownAt)[0]
@@ -164,7 +165,8 @@ func TestVotersComplementMeasurements(t *testing.T) {
 		"another node reaches it": {Status{Primary: "a", Down: since, Outage: Failed}, policy.Writable, policy.Writable},
 	} {
 		d := policy.DatabaseStatus{Writes: policy.Writes{State: tc.measured, Sites: []policy.SiteID{"a"}}}
-		if (Overview{Status: tc.status}).Complement(&d); d.Writes.State != tc.want {
+		(Overview{Status: tc.status}).Complement(&d)
+		if d.Writes.State != tc.want {
 			t.Errorf("%s: found %s, expected %s", name, d.Writes.State, tc.want)
 		}
 	}

@@ -142,7 +142,8 @@ func (m *model) registerEvents(w world, x uint8) {
 		m.emit(n, "is claimed by a delayed request", x)
 	}
 	if n := w; m.disks && x == 0 {
-		if n.setRegister(modelRegister{}); m.without == ruleGroup {
+		n.setRegister(modelRegister{})
+		if m.without == ruleGroup {
 			n.register.state = register.Free
 		}
 		m.emit(n, "and the other voters form a new group", x)
@@ -235,7 +236,8 @@ func (m *model) successors(w world) {
 			continue
 		}
 		n, lost := m.advance(w, i)
-		if m.emit(n, m.steps(o.procedure)[o.step].name, o.server); lost {
+		m.emit(n, m.steps(o.procedure)[o.step].name, o.server)
+		if lost {
 			return // this owner can only fail, so nothing is missed if it does so first
 		}
 		n = w
@@ -275,7 +277,8 @@ func (m *model) start() (w world) {
 		return w
 	}
 	w.servers = [2]modelServer{{waits: true, waitsFile: !m.mariadb}, {replica: true, closed: m.mariadb, waits: !m.mariadb, waitsFile: !m.mariadb}}
-	if w.register.state = register.Free; m.mariadb {
+	w.register.state = register.Free
+	if m.mariadb {
 		w.register.started = currentStart(1)
 	}
 	return w
@@ -289,7 +292,8 @@ func (m *model) check() (states int, sequence string) {
 		if w = w.sorted(); w == worlds[at] {
 			return
 		}
-		if seen[w] = struct{}{}; len(seen) > len(worlds) {
+		seen[w] = struct{}{}
+		if len(seen) > len(worlds) {
 			worlds, parents = append(worlds, w), append(parents, int32(at))
 		}
 	}
@@ -329,7 +333,8 @@ func TestModelLosesNoRow(t *testing.T) {
 			t.Run(name+"/"+engine.Name, func(t *testing.T) {
 				m.mariadb = engine.Name == database.MariaDB.Name
 				states, sequence := newModel(m).check()
-				if t.Logf("%d states", states); sequence != "" {
+				t.Logf("%d states", states)
+				if sequence != "" {
 					t.Errorf("found a fault:\n%s", sequence)
 				}
 			})
@@ -410,11 +415,13 @@ func TestModelNeedsEachRule(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			m := newModel(c.model)
-			if m.without = c.rule; c.remove != nil {
+			m.without = c.rule
+			if c.remove != nil {
 				c.remove(m)
 			}
 			states, sequence := m.check()
-			if t.Logf("%d states\n%s", states, sequence); sequence == "" {
+			t.Logf("%d states\n%s", states, sequence)
+			if sequence == "" {
 				t.Error("found no fault without this rule")
 			}
 		})

@@ -61,7 +61,8 @@ func (s modelStart) text() string {
 func parseStart(text string) (s modelStart) {
 	if text != "" {
 		x := modelIndex(policy.SiteID(text[:1]))
-		if s[x] = outdated; text[2:] == "now" {
+		s[x] = outdated
+		if text[2:] == "now" {
 			s[x] = present
 		}
 	}
@@ -278,7 +279,8 @@ func (s *modelSession) WaitFor(context.Context, database.State) error {
 	if err != nil || me.waits && s.without == ruleWritten {
 		return err
 	}
-	if s.setWaits(me, true); !me.waits && s.without != ruleProven {
+	s.setWaits(me, true)
+	if !me.waits && s.without != ruleProven {
 		return errNotYet
 	}
 	return nil
@@ -287,7 +289,8 @@ func (s *modelSession) WaitFor(context.Context, database.State) error {
 func (s *modelSession) PrepareReplica(context.Context, string) (string, error) {
 	me, err := s.request(true)
 	if err == nil && !s.mariadb {
-		if me.waitsFile = true; !me.waits {
+		me.waitsFile = true
+		if !me.waits {
 			err = errNotYet
 		}
 	}

@@ -186,7 +186,8 @@ func (w *simulation) serve(site policy.SiteID) {
 	if !slices.Contains(w.servers[site].Log, w.acknowledged) && w.acknowledged != 0 {
 		w.t.Errorf("%s acknowledges row %d, but lacks the acknowledged row %d", site, row, w.acknowledged)
 	}
-	if w.acknowledged = row; site == w.named {
+	w.acknowledged = row
+	if site == w.named {
 		w.written = time.Now()
 	}
 }
@@ -288,7 +289,8 @@ func (p simProcess) Commit(ctx context.Context, c register.Change) (r register.R
 
 func (p simProcess) connect(ctx context.Context, db *database.Config, m database.Member) (replicaset.Session, error) {
 	var noDSN bool
-	if p.read(func() { noDSN = p.node.noDSN }); noDSN {
+	p.read(func() { noDSN = p.node.noDSN })
+	if noDSN {
 		return nil, fs.ErrNotExist
 	}
 	return p.client.Connect(ctx, db, m)

@@ -106,7 +106,8 @@ func (m Member) aged(by time.Duration, now time.Time) Member {
 	if !m.Known() {
 		return m
 	}
-	if m.Age += by; m.Age > maxAge {
+	m.Age += by
+	if m.Age > maxAge {
 		return m.unknown(NotMeasured, now.Add(-m.Age))
 	}
 	return m

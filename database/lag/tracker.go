@@ -197,7 +197,8 @@ func (t *tracker) addPrimary(p *member) {
 		if mode == Async && m.mode != Async {
 			m.lost = m.mode
 		}
-		if m.mode = mode; mode != Async && needsAll {
+		m.mode = mode
+		if mode != Async && needsAll {
 			m.synchronous = p.read
 		}
 	}

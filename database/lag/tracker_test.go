@@ -399,12 +399,14 @@ func TestReconfigureKeepsMeasurements(t *testing.T) {
 	d := r.Config
 	d.Members = slices.Clone(d.Members)
 	d.Rebuild, d.Members[0].Admin.File = []string{"rebuild"}, "admin.dsn"
-	if p.Reconfigure(Config{[]database.Config{d}}); p.Status()[0].Members[1].CompleteTo.IsZero() {
+	p.Reconfigure(Config{[]database.Config{d}})
+	if p.Status()[0].Members[1].CompleteTo.IsZero() {
 		t.Error("settings for plans have reset the measurements")
 	}
 	d.Members = slices.Clone(d.Members)
 	d.Members[1].Monitor.File = "other.dsn"
-	if p.Reconfigure(Config{[]database.Config{d}}); !p.Status()[0].Members[1].CompleteTo.IsZero() {
+	p.Reconfigure(Config{[]database.Config{d}})
+	if !p.Status()[0].Members[1].CompleteTo.IsZero() {
 		t.Error("another server has the measurements of the former server")
 	}
 }

@@ -94,7 +94,8 @@ func (m Member) withWitnesses(views []Status) Member {
 			runs = true
 		}
 	}
-	if m.witnessed = witnesses >= min(2, len(views)); runs || m.Known() {
+	m.witnessed = witnesses >= min(2, len(views))
+	if runs || m.Known() {
 		m.silent = time.Time{}
 	}
 	return m

@@ -53,7 +53,8 @@ func TestAgeOfTheLog(t *testing.T) {
 	}
 	w.run(time.Second)
 	before := w.node("a").writes
-	if w.run(time.Hour); w.node("a").writes != before {
+	w.run(time.Hour)
+	if w.node("a").writes != before {
 		t.Errorf("found %d writes in an idle hour, expected none", w.node("a").writes-before)
 	}
 }

@@ -74,7 +74,8 @@ func newGroup(self policy.NodeID, voters []policy.NodeID, file []byte) *group {
 		g.leave(err)
 		return g
 	}
-	if g.identity = stored; g.Group != 0 {
+	g.identity = stored
+	if g.Group != 0 {
 		g.guard(func() { g.replica = newReplica(stored, state) })
 	}
 	return g

@@ -282,7 +282,8 @@ func TestFileStaysSmallAndLostSnapshotIsRepeated(t *testing.T) {
 		return hasType(p, pb.MsgSnap) && snapshots == 1
 	}
 	w.start(late)
-	if w.expectEverywhere(want); snapshots < 2 {
+	w.expectEverywhere(want)
+	if snapshots < 2 {
 		t.Errorf("found %d snapshots, expected a second one", snapshots)
 	}
 }

@@ -93,7 +93,8 @@ func (g *group) adapt() {
 		g.handOver(hellos)
 	}
 	// No new group can form before all voters are reachable, so the data stays until then.
-	if g.hopeless++; !all || !g.isHopeless(hellos) {
+	g.hopeless++
+	if !all || !g.isHopeless(hellos) {
 		g.hopeless = 0
 	} else if g.hopeless > hopelessTicks {
 		g.leave(errors.New("too few members of the group still have their data"))
@@ -168,7 +169,8 @@ func (g *group) changeMembers(hellos []hello) {
 // sites is cut, a third site then leads, and the voters of both can commit.
 func (g *group) handOver(hellos []hello) {
 	i := slices.IndexFunc(hellos, func(h hello) bool { return h.HasLeader && g.replica.hasMember(h.ID) && int(h.Reaches) > len(hellos) })
-	if g.outranked++; i < 0 {
+	g.outranked++
+	if i < 0 {
 		g.outranked = 0
 	} else if g.outranked > outrankedTicks {
 		g.replica.TransferLeader(hellos[i].ID)

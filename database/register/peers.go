@@ -37,7 +37,8 @@ func (p *peers) configure(self policy.NodeID, voters []policy.NodeID) {
 
 func (p *peers) tick() {
 	for name, h := range p.recent {
-		if h.age++; h.age > recentTicks {
+		h.age++
+		if h.age > recentTicks {
 			delete(p.recent, name)
 		}
 	}

@@ -152,7 +152,8 @@ func (r *replica) change(c Change) (Register, error) {
 	}
 	next := map[string]Register{}
 	maps.Copy(next, r.registers.byDatabase)
-	if next[c.Database] = after; len(next) > maxRegisters {
+	next[c.Database] = after
+	if len(next) > maxRegisters {
 		return before, fmt.Errorf("%w: the voters have registers for %d databases, which is the limit", ErrRefused, maxRegisters)
 	}
 	r.registers.byDatabase = next

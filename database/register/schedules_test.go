@@ -161,7 +161,8 @@ func (h *history) finish(n *node, r result) {
 	if op.group == h.group && op.after.Index < op.floor {
 		h.w.t.Fatalf("at %s: %s has the stale result %+v for %+v", h.w.now, n.name, r, op)
 	}
-	if h.newest = max(h.newest, op.after.Index); r.err == nil && op.Kind != Read {
+	h.newest = max(h.newest, op.after.Index)
+	if r.err == nil && op.Kind != Read {
 		h.changes = append(h.changes, op)
 	}
 }

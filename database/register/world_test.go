@@ -157,13 +157,15 @@ func (w *world) flush(n *node) {
 		if w.cut[[2]policy.NodeID{p.from, p.to}] || w.rand.Float64() < w.loss || w.drop != nil && w.drop(p) {
 			continue
 		}
-		if w.packets = append(w.packets, p); w.rand.Float64() < w.loss {
+		w.packets = append(w.packets, p)
+		if w.rand.Float64() < w.loss {
 			p.at += time.Duration(w.rand.IntN(300)) * worldStep
 			w.packets = append(w.packets, p)
 		}
 	}
 	for _, r := range rd.results {
-		if w.results[r.request] = r; w.observe != nil {
+		w.results[r.request] = r
+		if w.observe != nil {
 			w.observe(n, r)
 		}
 	}

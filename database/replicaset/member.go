@@ -105,7 +105,8 @@ func (m *Member) Inspect(ctx context.Context, read func(Session, context.Context
 	}
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	if m.State, m.Err = read(m.Session, ctx); m.Err != nil {
+	m.State, m.Err = read(m.Session, ctx)
+	if m.Err != nil {
 		m.Disconnect()
 	} else {
 		m.Read = time.Now()

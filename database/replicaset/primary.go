@@ -170,7 +170,8 @@ func (c Cluster) RecordPromotion(ctx context.Context, db *database.Config, next 
 		return err
 	}
 	next.Database, next.Replaced = db.Name, db.SitesBesides(next.Site)
-	if next.Diverged = last.Diverged; last.Differs(next.Site) { // the history of the new primary counts from now on
+	next.Diverged = last.Diverged
+	if last.Differs(next.Site) { // the history of the new primary counts from now on
 		next.Diverged = next.Replaced
 	}
 	switch {
@@ -191,7 +192,8 @@ func (c Cluster) Amend(ctx context.Context, name string, primary policy.SiteID, 
 	if now.Site == "" {
 		now.Primary = Primary{Database: name, Site: primary, Started: now.Next()}
 	}
-	if change(&now.Primary); !now.valid() {
+	change(&now.Primary)
+	if !now.valid() {
 		return fmt.Errorf("the record of %s names the primary %s, expected %s", name, now.Site, primary)
 	}
 	return c.store(ctx, now.Primary, "machine", false)

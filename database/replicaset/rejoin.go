@@ -98,7 +98,8 @@ func (j *Rejoin) Due() bool { return j.program == nil && !time.Now().Before(j.ne
 
 // Postpone records the result of an attempt, and delays the next.
 func (j *Rejoin) Postpone(err error) {
-	if j.Err = err; time.Until(j.next) < RejoinDelay {
+	j.Err = err
+	if time.Until(j.next) < RejoinDelay {
 		j.next = time.Now().Add(RejoinDelay)
 	}
 }
@@ -111,7 +112,8 @@ func (j *Rejoin) Done() { *j = *j.cluster.Rejoin(j.db, j.site, j.log) }
 func (j *Rejoin) Follow(ctx context.Context, member, primary Session, site policy.SiteID) error {
 	err := j.follow(ctx, member, primary, site)
 	if errors.Is(err, database.ErrRebuild) {
-		if j.tried = ""; j.Rebuilt {
+		j.tried = ""
+		if j.Rebuilt {
 			j.Rebuilt = false
 			j.waste(ctx, site)
 		}
@@ -129,7 +131,8 @@ func (j *Rejoin) follow(ctx context.Context, member, primary Session, site polic
 	}
 	// Only the state after an attempt for this primary shows whether it has the log that the member needs.
 	again := j.tried == primary.Address() && before.Role == database.Replica && before.Stopped != ""
-	if j.tried = primary.Address(); again && before.Broken {
+	j.tried = primary.Address()
+	if again && before.Broken {
 		return fmt.Errorf("%w: %s", database.ErrRebuild, before.Stop())
 	}
 	err = member.Follow(ctx, primary.Address())
@@ -235,7 +238,8 @@ func (j *Rejoin) Rebuild(ctx context.Context, source Source, exclude func() erro
 func (j *Rejoin) execute(ctx context.Context, p *program, source Source, argv []string) error {
 	var logged time.Time
 	output, err := j.cluster.Exec(bounded.Program{Argv: argv, Printed: func(line string) {
-		if p.line.Store(&line); time.Since(logged) > time.Minute {
+		p.line.Store(&line)
+		if time.Since(logged) > time.Minute {
 			logged = time.Now()
 			j.log.Info("the rebuild continues", "database", j.db.Name, "site", j.site, "output", line)
 		}

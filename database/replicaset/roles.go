@@ -105,7 +105,8 @@ func (p *Publisher) read(ctx context.Context, database string) (last published, 
 		if e.Key != database {
 			continue
 		}
-		if last.rank = e.Rank; e.Value.Decode(&last.Roles) != nil {
+		last.rank = e.Rank
+		if e.Value.Decode(&last.Roles) != nil {
 			last.Roles = policy.Roles{}
 		}
 	}
@@ -316,7 +317,8 @@ func (t *rolesTracker) next(last published, v rolesView) published {
 		site := policy.SiteID(m.Site)
 		_, wasDown := last.Down[site]
 		if f := (fact{"down", site}); changes(f, v.down(m, last.Roles) != wasDown, rolesHoldDown) {
-			if next.Down[site], next.rank = t.differs[f].UTC(), last.rank+1; wasDown {
+			next.Down[site], next.rank = t.differs[f].UTC(), last.rank+1
+			if wasDown {
 				delete(next.Down, site)
 			}
 		}

@@ -85,7 +85,8 @@ func Start(ctx context.Context, cfg Config) (*Sandbox, error) {
 	if err := errors.Join(errIn, errOut); err != nil {
 		return nil, err
 	}
-	if s.lifeline = input; s.first.Start() != nil {
+	s.lifeline = input
+	if s.first.Start() != nil {
 		return nil, refusal(Available())
 	}
 	defer context.AfterFunc(ctx, func() { _ = s.first.Process.Kill() })()

@@ -96,7 +96,8 @@ func TestAgedLog(t *testing.T) {
 			t.Errorf("%s: found %d of %d pieces after the merge", dataset, after, before)
 		}
 		out := n.must("replication", "points", dataset) // it also searches for an attack
-		if t.Log(out); !strings.Contains(out, "their log has expired") || strings.Count(out, "Restorable to any time") != 1 {
+		t.Log(out)
+		if !strings.Contains(out, "their log has expired") || strings.Count(out, "Restorable to any time") != 1 {
 			t.Errorf("%s: expected base backups without a log, and one period", dataset)
 		}
 		if out, err := n.restore(dataset, "--at", expired.UTC().Format(time.DateTime), "--to", filepath.Join(t.TempDir(), "data")); err == nil || !strings.Contains(out, "the log has a gap") {
@@ -211,7 +212,8 @@ func TestStartWithALongLog(t *testing.T) {
 		took = append(took, time.Since(began))
 		n.Kill()
 	}
-	if slices.Sort(took); took[1] > 2*time.Second {
+	slices.Sort(took)
+	if took[1] > 2*time.Second {
 		t.Error("expected the log to continue within 2 s")
 	}
 	t.Logf("RESULT the log continued %v after a start", took)

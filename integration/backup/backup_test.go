@@ -73,7 +73,8 @@ func newBackup(t *testing.T) *archiver {
 	}
 	key := newKey(t, dir)
 	b := &archiver{t: t, dir: dir, log: dblog.Log{Store: target, Prefix: "stock/log/", Key: key, Dataset: "stock"}, stop: func() {}}
-	if b.repository, err = backup.Create(t.Context(), backup.Options{Store: target, Prefix: "stock/base/", Key: key, Dataset: "stock", Folder: t.TempDir()}); err != nil {
+	b.repository, err = backup.Create(t.Context(), backup.Options{Store: target, Prefix: "stock/base/", Key: key, Dataset: "stock", Folder: t.TempDir()})
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.repository.Close)

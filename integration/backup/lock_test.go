@@ -49,7 +49,8 @@ func TestLocksOutliveTheirPeriod(t *testing.T) {
 			run("replication", "run", dataset, "--accept")
 		}
 	}
-	if t.Logf("at least %v of the locks remained:\n%s", least, run("replication", "status")); least < period {
+	t.Logf("at least %v of the locks remained:\n%s", least, run("replication", "status"))
+	if least < period {
 		t.Errorf("expected at least %v", period)
 	}
 	for _, l := range loads {

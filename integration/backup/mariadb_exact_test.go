@@ -564,7 +564,8 @@ func TestMariaDBFallsBackToADump(t *testing.T) {
 	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
 	b := newBackup(t)
 	b.stream(m, true)
-	if b.base(); !strings.HasPrefix(b.method, "a dump") || !strings.Contains(b.method, "unreadable") {
+	b.base()
+	if !strings.HasPrefix(b.method, "a dump") || !strings.Contains(b.method, "unreadable") {
 		t.Errorf("the base backup is %s", b.method)
 	}
 }

@@ -387,7 +387,8 @@ func (s *secretNode) get(path string) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(resp.Body)
-	if s.search(path, string(body)); err != nil || resp.StatusCode != http.StatusOK {
+	s.search(path, string(body))
+	if err != nil || resp.StatusCode != http.StatusOK {
 		s.t.Fatalf("%s: %s, %v: %s", path, resp.Status, err, body)
 	}
 }

@@ -152,7 +152,8 @@ func TestMain(m *testing.M) {
 		_ = os.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	}
 	var err error
-	if templates.dir, err = os.MkdirTemp("", "pharos-"); err == nil {
+	templates.dir, err = os.MkdirTemp("", "pharos-")
+	if err == nil {
 		err = os.Chmod(templates.dir, 0o777) // for the users of the servers
 	}
 	if err != nil {

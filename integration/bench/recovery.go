@@ -162,7 +162,8 @@ func benchSizes(ctx context.Context, o options) {
 		time.Sleep(3 * time.Second) // see change
 	}
 	for _, program := range slices.DeleteFunc([]string{"pharos", "restic"}, func(name string) bool { return !o.peer(name) }) {
-		if check(i.server.MakeBucket(ctx, program, minio.MakeBucketOptions{})); program == "restic" {
+		check(i.server.MakeBucket(ctx, program, minio.MakeBucketOptions{}))
+		if program == "restic" {
 			runCopier(i.restic(i.server.url, program, "init"))
 		}
 		for _, work := range works {

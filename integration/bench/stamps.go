@@ -79,10 +79,12 @@ func newAsker(addr string) (*asker, error) {
 	m := new(dns.Msg)
 	m.SetQuestion("ns1."+benchZone, dns.TypeA)
 	q := &asker{out: map[uint32]int64{}, in: map[uint32]int64{}}
-	if q.packet, err = m.Pack(); err != nil {
+	q.packet, err = m.Pack()
+	if err != nil {
 		return nil, err
 	}
-	if q.fd, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
+	q.fd, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
 	// OPT_ID numbers the stamps as the datagrams were sent, from 0.

@@ -103,7 +103,8 @@ func readTurn(line string) (turn, bool) {
 	tid, pid, two := strings.Cut(strings.TrimSuffix(name[open+1:], "]"), "/")
 	t := turn{cpu: cpu, stop: int64(end * 1e9)}
 	t.tid, _ = strconv.Atoi(tid)
-	if t.pid = t.tid; two {
+	t.pid = t.tid
+	if two {
 		t.pid, _ = strconv.Atoi(pid)
 	}
 	t.start = t.stop - int64(ran*1e6)

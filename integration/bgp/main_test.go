@@ -109,7 +109,8 @@ func startSpeaker(t *testing.T, h *host.Host, cfg bgp.Config, behind ...string) 
 		t.Fatal(err)
 	}
 	s := &speaker{t: t, cfg: cfg, commands: json.NewEncoder(in), answers: json.NewDecoder(out)}
-	if s.process, err = h.Start(cmd); err != nil {
+	s.process, err = h.Start(cmd)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.process.Kill() })

@@ -203,7 +203,8 @@ func (w *world) lookUp(server, name string) (list []string, ttl time.Duration, e
 		}
 		list, ttl = append(list, a.A.String()), time.Duration(a.Hdr.Ttl)*time.Second
 	}
-	if slices.Sort(list); len(list) == 0 {
+	slices.Sort(list)
+	if len(list) == 0 {
 		err = fmt.Errorf("no address from %s", server)
 	}
 	return list, ttl, err

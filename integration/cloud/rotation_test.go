@@ -140,8 +140,10 @@ func (c *customer) run(ctx context.Context, w *world) {
 		if err == nil {
 			err = w.get(addresses[rand.N(len(addresses))])
 		}
-		if c.requests++; err != nil {
-			if c.failed++; c.firstErr == nil {
+		c.requests++
+		if err != nil {
+			c.failed++
+			if c.firstErr == nil {
 				c.firstErr = err
 			}
 		}

@@ -51,12 +51,14 @@ func TestCompareInPlan(t *testing.T) {
 				e.sql("remote", "SET sql_log_bin = 0; INSERT INTO shop.acknowledged VALUES ('errant')")
 				for _, flag := range []string{"--dry-run", "--reason=CHG-1"} {
 					out, err := c.pharos("city-a", "", "switchover", "to-remote", flag)
-					if t.Log(out); err == nil || !strings.Contains(out, "orders at remote differs from its primary in shop.acknowledged") {
+					t.Log(out)
+					if err == nil || !strings.Contains(out, "orders at remote differs from its primary in shop.acknowledged") {
 						t.Errorf("%s: found %v, expected the difference", flag, err)
 					}
 				}
 				out, _ := c.pharos("city-a", "", "failover", "to-remote", "--dry-run") // a primary that works is an obstacle
-				if t.Log(out); !strings.Contains(out, "Dry run.") || strings.Contains(out, "compar") {
+				t.Log(out)
+				if !strings.Contains(out, "Dry run.") || strings.Contains(out, "compar") {
 					t.Error("expected the dry run of a failover without a comparison")
 				}
 				e.sql("remote", "SET sql_log_bin = 0; DELETE FROM shop.acknowledged")

@@ -357,7 +357,8 @@ func TestCompareMillion(t *testing.T) {
 			}))
 		}
 		ratio := median(ours).Seconds() / median(theirs).Seconds()
-		if t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio); ratio > 1.2 {
+		t.Logf("Pharos %s, pt-table-checksum %s: %.2f", ours, theirs, ratio)
+		if ratio > 1.2 {
 			t.Error("expected at most 1.2")
 		}
 	})

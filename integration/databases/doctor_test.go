@@ -333,7 +333,8 @@ func (e *examined) reflectLate(string) func() {
 	go func() {
 		b := make([]byte, 1500)
 		for size, from, err := conn.ReadFrom(b); err == nil; size, from, err = conn.ReadFrom(b) {
-			if b[5]++; b[5] == 0 { // 65,536 seconds
+			b[5]++
+			if b[5] == 0 { // 65,536 seconds
 				b[4]++
 			}
 			copy(b[16:24], b[4:12])
@@ -354,7 +355,8 @@ func TestDoctorNamesPlantedMistakes(t *testing.T) {
 	if len(before[doctor.Failed]) > 0 || slices.ContainsFunc(before[doctor.OK], claimsPeer) || e.notified.Load() > 0 {
 		t.Errorf("before the start: %d notifications, and %q", e.notified.Load(), before)
 	}
-	if e.findings(good, "alarms", "--notify"); e.notified.Load() != 1 {
+	e.findings(good, "alarms", "--notify")
+	if e.notified.Load() != 1 {
 		t.Errorf("--notify has sent %d notifications, expected 1", e.notified.Load())
 	}
 	for _, m := range e.mistakesBeforeTheStart() {

@@ -89,7 +89,8 @@ func (p *pair) startProgram(args ...string) *load {
 	p.servers.write("resolv.conf", "nameserver 10.2.0.2\n")
 	const script = `mount --bind resolv.conf /etc/resolv.conf && exec setpriv --reuid nobody --regid nogroup --clear-groups --pdeathsig KILL "$@"`
 	cmd := exec.Command("unshare", append([]string{"--mount", "sh", "-c", script, "sh"}, args...)...)
-	if cmd.Dir = p.servers.dir; os.Chmod(cmd.Dir, 0o755) != nil {
+	cmd.Dir = p.servers.dir
+	if os.Chmod(cmd.Dir, 0o755) != nil {
 		p.t.Fatalf("can't open %s for other users", cmd.Dir)
 	}
 	log, seen := testkit.NewLog(p.t, args[0]), map[string]bool{}

@@ -250,7 +250,8 @@ func (p *pair) testStaleReplica() {
 
 	p.startClients("second")
 	out, _ := p.pharos(replica, "yes\nyes\n", command[1:]...) // it is partially done without the primary's site
-	if p.t.Log(out); !strings.Contains(out, "orders: now at "+replica) {
+	p.t.Log(out)
+	if !strings.Contains(out, "orders: now at "+replica) {
 		p.t.Fatalf("expected that %q promotes %s", command, replica)
 	}
 	p.awaitWrites(replica, replica)

@@ -387,7 +387,8 @@ func (p *pair) testWritableReplica() {
 		p.t.Error("the replica accepts writes after its next restart")
 	}
 	time.Sleep(faultTime)
-	if p.checkNotPossible(); !slices.Contains(p.servers.rows("city-b"), "errant") {
+	p.checkNotPossible()
+	if !slices.Contains(p.servers.rows("city-b"), "errant") {
 		p.t.Error("the row of the replica was deleted")
 	}
 	if err := p.servers.rebuild("city-b", "10.1.0.1:3306"); err != nil {
@@ -458,7 +459,8 @@ func (p *pair) testReplicaDiesWithoutNodes() {
 	died := time.Now()
 	p.nodes["city-a"].Start()
 	p.nodes["remote"].Start()
-	if time.Sleep(faultTime); len(p.writes("city-a", died)) > 0 {
+	time.Sleep(faultTime)
+	if len(p.writes("city-a", died)) > 0 {
 		p.t.Error("the primary runs alone, although the missing voter may have promoted the replica")
 	}
 	p.nodes["city-b"].Start()
@@ -528,14 +530,16 @@ func (e engineOfPlan) createEmpty(site, folder string, accounts bool) {
 	if e.name == "postgresql" {
 		programs := testkit.PostgreSQL(e.t) + "/"
 		e.run(site, programs+"initdb", "-D", folder, "-U", "postgres", "--auth=trust", "--no-sync")
-		if e.write("setup.sql", "CREATE ROLE shop LOGIN; CREATE DATABASE shop OWNER shop;\n"+string(setup)); accounts {
+		e.write("setup.sql", "CREATE ROLE shop LOGIN; CREATE DATABASE shop OWNER shop;\n"+string(setup))
+		if accounts {
 			e.run(site, "sh", "-ec", `$0pg_ctl -D $1 -o "-p 5433 -k $PWD" -l empty.log start; psql -qX -h $PWD -p 5433 -U postgres -f setup.sql; $0pg_ctl -D $1 stop`, programs, folder)
 		}
 		e.run(site, "cp", site+"/postgresql.conf", site+"/pg_hba.conf", folder)
 		return
 	}
 	e.run(site, "mariadb-install-db", "--no-defaults", "--datadir="+e.dir+"/"+folder, "--auth-root-authentication-method=normal", "--skip-test-db")
-	if e.write("setup.sql", string(setup)); accounts {
+	e.write("setup.sql", string(setup))
+	if accounts {
 		e.run(site, "sh", "-ec", `/usr/sbin/mariadbd --no-defaults --datadir=$PWD/$0 --skip-networking --socket=$PWD/$0.sock >empty.log 2>&1 &
 client() { mariadb --no-defaults -S $PWD/$0.sock -u root "$@"; }
 until client -e 'SELECT 1'; do sleep 0.1; done; client <setup.sql; client -e SHUTDOWN; wait`, folder)

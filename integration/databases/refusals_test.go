@@ -211,7 +211,8 @@ func TestFullServer(t *testing.T) {
 			voters.Go(func() {
 				for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 					c, err := watch()
-					if done(); err == nil {
+					done()
+					if err == nil {
 						for ; c.Ping(ctx) == nil; time.Sleep(200 * time.Millisecond) {
 						}
 						c.Close()

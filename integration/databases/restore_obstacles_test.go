@@ -48,7 +48,8 @@ func testObstacles(t *testing.T, e restorable) {
 				t.Errorf("found %v, expected %q in\n%s", err, text, out)
 			}
 		}
-		if writes.more(t); failed.Load() {
+		writes.more(t)
+		if failed.Load() {
 			t.Fatalf("a request of the customer has failed during\n%s", out)
 		}
 	}

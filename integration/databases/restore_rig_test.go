@@ -270,7 +270,8 @@ func (r *restoring) expectRows(members ...string) {
 	for _, site := range members {
 		testkit.Eventually(r.t, func() error {
 			found := slices.DeleteFunc(r.servers.rows(site), func(row string) bool { return strings.HasPrefix(row, "checker") })
-			if slices.Sort(found); !slices.Equal(found, want) {
+			slices.Sort(found)
+			if !slices.Equal(found, want) {
 				return fmt.Errorf("%s has the rows %q, expected %q", site, found, want)
 			}
 			return nil

@@ -123,7 +123,8 @@ func (p twoServers) testWaitingCommits(cancel, kill string) {
 	p.sql("city-a", cancel)
 	p.must(<-result) // the limit in the documents
 	result = p.commit("killed")
-	if p.sql("city-a", kill); <-result == nil || !slices.Contains(p.rows("city-a"), "killed") {
+	p.sql("city-a", kill)
+	if <-result == nil || !slices.Contains(p.rows("city-a"), "killed") {
 		p.t.Error("expected an error for the commit of an ended session, and that its row is visible")
 	}
 	result = p.commit("alone")

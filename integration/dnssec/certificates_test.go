@@ -221,7 +221,8 @@ func hasTexts(n *Network, server string, want ...string) func() error {
 				found = append(found, txt.Txt...)
 			}
 		}
-		if slices.Sort(found); !slices.Equal(found, want) {
+		slices.Sort(found)
+		if !slices.Equal(found, want) {
 			return fmt.Errorf("%s answers with %q, expected %q", server, found, want)
 		}
 		return nil

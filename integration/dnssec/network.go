@@ -145,7 +145,8 @@ func (n *Network) Answers(server, name string, addresses ...string) func() error
 				found = append(found, a.A.String())
 			}
 		}
-		if slices.Sort(found); !slices.Equal(found, slices.Sorted(slices.Values(addresses))) {
+		slices.Sort(found)
+		if !slices.Equal(found, slices.Sorted(slices.Values(addresses))) {
 			return fmt.Errorf("%s answers %s with %s %v, expected %s",
 				server, name, dns.RcodeToString[answer.Rcode], found, strings.Join(addresses, " "))
 		}

@@ -26,7 +26,8 @@ func validates(r Resolver, name string, qtype uint16, want ...string) func() err
 				found = append(found, dns.Field(rr, 1))
 			}
 		}
-		if slices.Sort(found); !slices.Equal(found, want) {
+		slices.Sort(found)
+		if !slices.Equal(found, want) {
 			return fmt.Errorf("found %v for %s %s, expected %v", found, name, dns.Type(qtype), want)
 		}
 		return nil

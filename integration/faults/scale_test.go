@@ -67,7 +67,8 @@ func moved(t *testing.T, l *lab.Lab, names []string, address string, happen func
 	for i, n := range l.Nodes() {
 		sweeping.Go(func() {
 			var err error
-			if done[i], err = sweep(n, names, want, 30*time.Second); err != nil {
+			done[i], err = sweep(n, names, want, 30*time.Second)
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -79,7 +79,8 @@ func send(t *testing.T, l *lab.Lab, from *lab.Site, packets [][]byte) {
 		t.Fatal(err)
 	}
 	out := letter{From: from.Nodes()[0].Address().String(), Packets: packets}
-	if out.Key, err = base64.StdEncoding.DecodeString(strings.TrimSpace(string(key))); err != nil {
+	out.Key, err = base64.StdEncoding.DecodeString(strings.TrimSpace(string(key)))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range l.Nodes() {

@@ -47,7 +47,8 @@ func systemDaemon(t testing.TB) *exec.Cmd {
 // Admit makes a node run as User, with no more rights than the systemd unit and its drop-in machines.conf give it.
 func Admit(t testing.TB, n *testkit.Node) {
 	t.Helper()
-	if n.Wrapper = AsUser(); !system {
+	n.Wrapper = AsUser()
+	if !system {
 		return
 	}
 	must(t, os.MkdirAll(n.DataDir, 0o751))

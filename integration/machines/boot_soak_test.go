@@ -137,7 +137,8 @@ func TestSoakDamagedBlock(t *testing.T) {
 	t.Log(s.await("status --verbose", "is paused: a block of vdb is damaged"))
 	s.web.AwaitState("paused") // the node has resumed it once, because its own absence may have paused it
 	for range 20 {
-		if time.Sleep(200 * time.Millisecond); s.web.State() != "paused" {
+		time.Sleep(200 * time.Millisecond)
+		if s.web.State() != "paused" {
 			t.Fatal("the guest does not stay paused")
 		}
 	}

@@ -83,7 +83,8 @@ func TestBenchChangedBlocks(t *testing.T) {
 		}
 		for _, n := range []*node{webNode, thinNode} {
 			note, sent := n.lastPoint("web")
-			if t.Logf("RESULT read %.2f MB, sent %.2f MB", float64(note.Read())/1e6, float64(sent)/1e6); float64(note.Read()) > 0.015*data+2e6 {
+			t.Logf("RESULT read %.2f MB, sent %.2f MB", float64(note.Read())/1e6, float64(sent)/1e6)
+			if float64(note.Read()) > 0.015*data+2e6 {
 				t.Error("expected at most 1.5 % of the data and 2 MB")
 			}
 		}

@@ -74,7 +74,8 @@ func newTwoSites(t *testing.T, rollbackAfter string, names ...string) *twoSites 
 	}
 	for i, name := range names {
 		m := s.city.hv.Machine(name)
-		if m.AwaitAgent(); len(names) == 1 {
+		m.AwaitAgent()
+		if len(names) == 1 {
 			break
 		}
 		start, stop := slowStart, ""

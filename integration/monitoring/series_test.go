@@ -102,7 +102,8 @@ func (c cluster) cutOff(node string) {
 
 // stop stops a node. The last one of a site takes the site with it.
 func (c cluster) stop(node string) {
-	if c.set(except(node), reachable(node, 0)); sites[node] != "sc" {
+	c.set(except(node), reachable(node, 0))
+	if sites[node] != "sc" {
 		c.cutOff(node)
 	}
 	c.failScrapes(node)

@@ -48,7 +48,8 @@ func newRoot(t *testing.T) *root {
 		cp -r "$3" dist`,
 		filepath.Join(cache, "bookworm-"+packages+".tar"), packages, testkit.Path(t, "dist"))
 	var err error
-	if r.net, err = host.New("debian"); err != nil {
+	r.net, err = host.New("debian")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = r.net.Close() })

@@ -37,13 +37,15 @@ func TestIdleDataset(t *testing.T) {
 	time.Sleep(10 * time.Minute)
 	const perDay = 144
 	written := writes.Load() * perDay
-	if t.Logf("%d writes and %d reads a day", written, reads.Load()*perDay); written > 500 {
+	t.Logf("%d writes and %d reads a day", written, reads.Load()*perDay)
+	if written > 500 {
 		t.Error("expected at most 500 writes")
 	}
 	ordered := time.Now()
 	n.pharos("replication", "run", "all")
 	s := n.until("the ordered run", func(s status) bool { return s.Started.After(ordered) })
-	if t.Logf("%s started the run after %v", s.Owner, s.Started.Sub(ordered)); s.Started.Sub(ordered) > 10*time.Second {
+	t.Logf("%s started the run after %v", s.Owner, s.Started.Sub(ordered))
+	if s.Started.Sub(ordered) > 10*time.Second {
 		t.Error("expected at most 10 s")
 	}
 	out, _ := n.Command("replication", "status", "all").CombinedOutput()

@@ -74,7 +74,8 @@ func main() {
 
 // execute runs a command while the stalls of the machine are recorded, and prints its summary.
 func (r *runner) execute(name string, command func(context.Context) error) (err error) {
-	if r.top, err = os.Getwd(); err != nil {
+	r.top, err = os.Getwd()
+	if err != nil {
 		return err
 	}
 	r.history, err = readHistory(filepath.Join(r.top, historyFile))

@@ -167,7 +167,8 @@ func TestOnlyNeededPackagesAreLinked(t *testing.T) {
 		for _, pkg := range (&runner{only: regexp.MustCompile(pattern)}).selectedPackages(sources) {
 			found = append(found, filepath.Base(pkg))
 		}
-		if slices.Sort(found); strings.Join(found, " ") != want {
+		slices.Sort(found)
+		if strings.Join(found, " ") != want {
 			t.Errorf("%q: found %q, expected %q", pattern, found, want)
 		}
 	}

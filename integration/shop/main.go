@@ -36,7 +36,8 @@ func main() {
 		defer t.clean()
 		converse(t, engines[i])
 	})
-	if session.Wait(); t.failed {
+	session.Wait()
+	if t.failed {
 		os.Exit(1)
 	}
 }

@@ -112,7 +112,8 @@ func (n *night) beginHealthy() {
 }
 
 func (n *night) endHealthy(at time.Time) {
-	if n.healthy.To = at; !n.healthy.From.IsZero() {
+	n.healthy.To = at
+	if !n.healthy.From.IsZero() {
 		n.with(func(r *judge.Record) { r.Healthy = append(r.Healthy, n.healthy) })
 	}
 	n.healthy = judge.Healthy{}
@@ -253,7 +254,10 @@ func (n *night) readMorning() {
 		m := &n.record.Morning
 		if n.app.foreign() {
 			m.Rows, m.Files, err = n.browse()
-		} else if m.Files, err = n.app.readFiles(file.edge.Path(n.app.uploads)); err == nil {
+			return err
+		}
+		m.Files, err = n.app.readFiles(file.edge.Path(n.app.uploads))
+		if err == nil {
 			_, m.Rows, err = n.readRows(row)
 		}
 		return err

@@ -198,7 +198,8 @@ func (o *operator) converse(s *site, c *judge.Command) error {
 		}
 	}
 	_ = cmd.Wait()
-	if c.Stdout, c.Exit = stdout.String(), cmd.ProcessState.ExitCode(); c.Exit == timedOut && strings.Contains(c.Stderr, "The run continues") {
+	c.Stdout, c.Exit = stdout.String(), cmd.ProcessState.ExitCode()
+	if c.Exit == timedOut && strings.Contains(c.Stderr, "The run continues") {
 		c.Exit = 0
 	}
 	return nil

@@ -144,7 +144,8 @@ func (p prometheus) expect(expr string, want ...string) {
 		for _, a := range list {
 			found = append(found, fmt.Sprint(a["alertstate"], " ", a["alertname"], " ", a["site"], a["zone"]))
 		}
-		if slices.Sort(found); err != nil || !slices.Equal(found, want) {
+		slices.Sort(found)
+		if err != nil || !slices.Equal(found, want) {
 			since = time.Now()
 			return errors.Join(err, fmt.Errorf("found %v, expected %q", list, want))
 		}

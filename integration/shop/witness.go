@@ -209,7 +209,8 @@ func (w *witness) watchNode(s *site) {
 		return
 	}
 	v.Summary, v.Databases, v.Failovers, v.Runs = status.Summary, status.Databases, status.Failovers, status.Runs
-	if v.Datasets, err = client.Replication(ctx); err != nil {
+	v.Datasets, err = client.Replication(ctx)
+	if err != nil {
 		return
 	}
 	v.At = time.Now()

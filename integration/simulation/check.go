@@ -148,7 +148,8 @@ func (c *checker) answerOf(n *node) string {
 // stepped judges what a step brought about.
 func (c *checker) stepped(n *node, e decide.Effects) {
 	if held := n.State.WaitingForPeers() != ""; held != n.seen.begins {
-		if n.seen.begins = held; !held {
+		n.seen.begins = held
+		if !held {
 			c.judgeReleased(n)
 		}
 	}

@@ -33,7 +33,8 @@ func verbs() map[string]verb {
 	both := func(set bool) func(w *World, a Action) {
 		return func(w *World, a Action) {
 			for _, k := range [][2]string{{a.Args[0], a.Args[1]}, {a.Args[1], a.Args[0]}} {
-				if delete(w.net.cut, k); set {
+				delete(w.net.cut, k)
+				if set {
 					w.net.cut[k] = true
 				}
 			}
@@ -123,7 +124,8 @@ func (w *World) doLoss(a Action) {
 		if p/100 > w.net.loss[k] {
 			w.truth.lossGrew = w.now
 		}
-		if delete(w.net.loss, k); p > 0 {
+		delete(w.net.loss, k)
+		if p > 0 {
 			w.net.loss[k] = p / 100
 		}
 	}

@@ -46,7 +46,8 @@ func fewerNodes(s *Schedule) (list []*Schedule) {
 		last := site.Name + string(rune('0'+site.Nodes))
 		if site.Nodes > 0 && !names(last) && (site.Nodes > 1 || !names(site.Name)) {
 			c := s.Clone()
-			if c.Sites[i].Nodes--; c.Sites[i].Nodes == 0 && i == len(s.Sites)-1 { // else the addresses of the others would move
+			c.Sites[i].Nodes--
+			if c.Sites[i].Nodes == 0 && i == len(s.Sites)-1 { // else the addresses of the others would move
 				c.Sites = c.Sites[:i]
 			}
 			if len(c.Sites) > 1 {

@@ -88,7 +88,8 @@ func report(t *testing.T, generate func(seed uint64) *Schedule, found []finding)
 	slices.SortFunc(found, func(a, b finding) int { return int(int64(a.seed) - int64(b.seed)) })
 	told := map[string]int{}
 	for _, f := range found {
-		if told[f.violation.Rule]++; told[f.violation.Rule] > 1 {
+		told[f.violation.Rule]++
+		if told[f.violation.Rule] > 1 {
 			continue
 		}
 		short := Shrink(generate(f.seed), func(s *Schedule) bool {

@@ -64,7 +64,8 @@ func newTopology(s *Schedule) (*topology, error) {
 		svc.Steer = policy.ActiveActive
 	}
 	var err error
-	if svc.Return, err = parseReturn(s.Return); err != nil {
+	svc.Return, err = parseReturn(s.Return)
+	if err != nil {
 		return nil, err
 	}
 	for i, site := range s.Sites {

@@ -86,7 +86,8 @@ func (z *zone) hasOrder(n *node) (has, effective bool) {
 func (z *zone) proposed(n *node) {
 	has, _ := z.hasOrder(n)
 	// At the end of a partition, a later order can replace it before the node has quorum.
-	if n.primary.hadOrder = !hasQuorum(n) && (has || n.primary.hadOrder); !n.primary.hadOrder && !hasQuorum(n) {
+	n.primary.hadOrder = !hasQuorum(n) && (has || n.primary.hadOrder)
+	if !n.primary.hadOrder && !hasQuorum(n) {
 		z.w.fail("S4", "%s writes a version without quorum and without an order", n.id)
 	}
 }
@@ -113,7 +114,8 @@ func (z *zone) judgeSides() {
 		if undecided || len(entitled) == 0 {
 			continue
 		}
-		if z.w.check.count.Followed++; !slices.ContainsFunc(entitled, hasQuorum) {
+		z.w.check.count.Followed++
+		if !slices.ContainsFunc(entitled, hasQuorum) {
 			z.w.check.count.FollowedOrder++
 		}
 		if !slices.ContainsFunc(entitled, func(n *node) bool { return n.content().answers == s.content.answers }) {

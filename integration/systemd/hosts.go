@@ -51,7 +51,8 @@ func NewNetwork(t testkit.TB, addresses map[string]string) (*Network, map[string
 	n.image = n.run(testkit.Path(t, "integration/peers/"+HostsPeer))
 	n.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", n.Dir+"/login")
 	var err error
-	if n.hub, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err != nil {
+	n.hub, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
 		t.Fatalf("%v", err)
 	}
 	t.Cleanup(func() { _ = n.hub.Close() })

@@ -46,7 +46,8 @@ func TestRealAlertmanager(t *testing.T) {
 			for _, a := range alerts {
 				got = append(got, a.Labels.Severity+" "+a.Labels.ID+a.Annotations["summary"])
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				return fmt.Errorf("found the alerts %q, expected %q", got, want)
 			}
 			return nil

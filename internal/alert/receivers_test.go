@@ -45,7 +45,8 @@ func TestMinSeverity(t *testing.T) {
 			}
 			got = append(got, d.Receiver)
 		}
-		if slices.Sort(got); !slices.Equal(got, tt.want) {
+		slices.Sort(got)
+		if !slices.Equal(got, tt.want) {
 			t.Errorf("%s %s went to %q, want %q", tt.event.State, tt.event.Severity, got, tt.want)
 		}
 	}

@@ -160,7 +160,8 @@ func (a *credentials) unixCaller(p peerCredentials) Caller {
 		c.Role, c.RoleSource = Admin, "root"
 	default:
 		role, group := highestRole(a.groups, p.inGroup)
-		if c.Role, c.RoleSource = role, "group "+group; role == NoRole {
+		c.Role, c.RoleSource = role, "group "+group
+		if role == NoRole {
 			c.RoleSource = "groups with a role (api.groups): " + describeGrants(a.groups)
 		}
 	}
@@ -212,7 +213,8 @@ func (a *credentials) tlsCaller(r *http.Request) (Caller, error) {
 	}
 	c := Caller{Author: "cert:" + subject.CommonName}
 	c.Role, _ = highestRole(a.clients, func(name string) bool { return name == subject.CommonName })
-	if c.RoleSource = "api.clients"; c.Role == NoRole {
+	c.RoleSource = "api.clients"
+	if c.Role == NoRole {
 		c.RoleSource = "api.clients does not contain this common name"
 	}
 	return c, nil

@@ -101,7 +101,8 @@ func NewRemoteClient(r Remote) (*Client, error) {
 		if err != nil {
 			return nil, fmt.Errorf("token: %w", err)
 		}
-		if c.token = strings.TrimSpace(string(data)); c.token == "" {
+		c.token = strings.TrimSpace(string(data))
+		if c.token == "" {
 			return nil, fmt.Errorf("token file %s is empty", r.TokenFile)
 		}
 	}

@@ -111,7 +111,8 @@ func CommandGroup(ctx context.Context, b PlanBackend, caller Caller, id string, 
 	var all supervise.WaitGroup
 	for i, one := range commands {
 		one.Author, one.User, runs[i] = caller.Author, caller.User, one.Run
-		if all.Go(ctx, func() { failed[i] = b.CommandPlan(ctx, one) }); one.SkipApprovals {
+		all.Go(ctx, func() { failed[i] = b.CommandPlan(ctx, one) })
+		if one.SkipApprovals {
 			all.Wait() // the first command raises the alarm for all
 		}
 	}

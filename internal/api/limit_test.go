@@ -122,7 +122,8 @@ func TestAnonymousRequestsHaveABudget(t *testing.T) {
 			r, w := httptest.NewRequestWithContext(ctx, http.MethodGet, "/healthz?"+strings.Repeat("x", 9000), nil), httptest.NewRecorder()
 			r.ProtoMajor = 2
 			r.Header.Set("Authorization", "Bearer "+token)
-			switch x.s.handler.ServeHTTP(w, r); {
+			x.s.handler.ServeHTTP(w, r)
+			switch {
 			case conn.SetDeadline(time.Time{}) != nil:
 				got += "x"
 			case w.Header().Get("Connection") == "close":

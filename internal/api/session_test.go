@@ -105,7 +105,8 @@ func TestFailuresLockNobodyOut(t *testing.T) {
 			r, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
 			r.Header.Set("Authorization", "Bearer "+token)
 			r.Header.Set("Sec-Fetch-Site", site)
-			if s.handler.ServeHTTP(w, r); w.Code != status {
+			s.handler.ServeHTTP(w, r)
+			if w.Code != status {
 				t.Fatalf("%s with %s: status %d, want %d", method, token, w.Code, status)
 			}
 		}

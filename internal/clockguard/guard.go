@@ -122,7 +122,8 @@ func (g *Guard) check(now time.Time) policy.ClockVerdict {
 	case !g.confirm.IsZero():
 		doubt = policy.ClockUnconfirmed
 	}
-	if g.doubted = doubt != ""; g.doubted {
+	g.doubted = doubt != ""
+	if g.doubted {
 		return policy.ClockVerdict{Doubt: doubt, Trusted: g.trusted, Agreed: g.agreed(now, reachable)}
 	}
 	g.trusted, g.trustedAt = now.Round(0), now

@@ -201,7 +201,8 @@ func (r *settingsReader) bgpPeer(n *yamlNode, used bool) BGPPeer {
 		optional("hold", r.seconds(&p.Hold, 3*time.Second, time.Hour)),
 		optional("bfd", func(v *yamlNode) {
 			v.accepts(wordsForm("off"))
-			if p.BFD = 0; v.text != "off" {
+			p.BFD = 0
+			if v.text != "off" {
 				r.duration(&p.BFD, 10*time.Millisecond, 10*time.Second)(v)
 			}
 		}),

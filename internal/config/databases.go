@@ -116,7 +116,8 @@ func (r *settingsReader) findDatabase(name string) (database.Config, bool) {
 // databaseRef reads the name of a database. Without the section databases, it accepts any name.
 func (r *settingsReader) databaseRef(dst *string) decodeFunc {
 	return func(n *yamlNode) {
-		if r.name(dst, "database")(n); *dst != "" && len(r.s.Databases.Databases) > 0 {
+		r.name(dst, "database")(n)
+		if *dst != "" && len(r.s.Databases.Databases) > 0 {
 			r.knows(n, "database", *dst, words.Each(r.s.Databases.Databases, func(d database.Config) string { return d.Name }))
 		}
 	}

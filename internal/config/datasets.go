@@ -132,7 +132,8 @@ func (r *settingsReader) schedule(dst *replication.Schedule) decodeFunc {
 	return r.withText(func(n *yamlNode, text string) {
 		if text[0] >= '0' && text[0] <= '9' && !strings.Contains(text, " ") {
 			var every time.Duration
-			if r.duration(&every, time.Second, 365*24*time.Hour)(n); every > 0 {
+			r.duration(&every, time.Second, 365*24*time.Hour)(n)
+			if every > 0 {
 				*dst = replication.Every(every)
 			}
 			return

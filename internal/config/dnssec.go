@@ -24,7 +24,8 @@ func (r *settingsReader) dnssec(z *zones.Spec) decodeFunc {
 // zoneKeyFile reads the name of a pair of key files, with or without an extension.
 func (r *settingsReader) zoneKeyFile(dst *string) decodeFunc {
 	return func(n *yamlNode) {
-		if r.file(dst)(n); *dst != "" {
+		r.file(dst)(n)
+		if *dst != "" {
 			*dst = strings.TrimSuffix(strings.TrimSuffix(*dst, ".key"), ".private")
 			r.zoneKeyNodes[*dst] = n
 			r.namedPaths = append(r.namedPaths, *dst+".private")

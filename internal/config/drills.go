@@ -54,7 +54,8 @@ func (r *settingsReader) setDrills(root *yamlNode) {
 	if i := slices.IndexFunc(r.s.Nodes, func(m Node) bool { return m.Name == r.s.Node.Name }); i >= 0 && r.s.Nodes[i].Libvirt != "" {
 		c.Libvirt, c.Sockets = r.s.Nodes[i].Libvirt, r.s.Replication.Exports()
 	}
-	if c.Node = r.s.Node.Name; len(c.Plans) == 0 || len(r.errors) > 0 {
+	c.Node = r.s.Node.Name
+	if len(c.Plans) == 0 || len(r.errors) > 0 {
 		return
 	}
 	c.Folder, c.Hide = r.dir, r.hiddenPaths()

@@ -49,7 +49,8 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 	}
 	r.exactlyOne(n, "site", "sites")
 	if n.has("host") {
-		if r.rejectBesideHost(n); len(r.errors) == before && len(sites) == 1 {
+		r.rejectBesideHost(n)
+		if len(r.errors) == before && len(sites) == 1 {
 			r.hostEndpoint(s, e, sites[0], c, n)
 		}
 		return

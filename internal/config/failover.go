@@ -30,7 +30,8 @@ func (r *settingsReader) validateFailover(n *yamlNode, d *database.Config) {
 	}
 	if v := n.get("synchronous"); v != nil {
 		synchronous := false
-		if r.boolean(&synchronous)(v); !synchronous {
+		r.boolean(&synchronous)(v)
+		if !synchronous {
 			r.errorf(v, "found false, expected true or no such key: failover needs synchronous replication")
 		}
 	}
@@ -53,7 +54,8 @@ func (r *settingsReader) findPair(members *yamlNode, d *database.Config) {
 		if m.RestoreOnly {
 			continue
 		}
-		if byMetro[metro] = append(byMetro[metro], m.Site); len(byMetro[metro]) == 2 {
+		byMetro[metro] = append(byMetro[metro], m.Site)
+		if len(byMetro[metro]) == 2 {
 			shared = append(shared, metro)
 		}
 	}

@@ -24,7 +24,8 @@ func (r *settingsReader) validateGroups(section *yamlNode) {
 	plans := r.s.Plans.Plans
 	names, after := words.Each(plans, func(p plan.Plan) string { return p.Name }), map[string][]string{}
 	for i, p := range plans {
-		if after[p.Name] = p.After; p.Group == "" {
+		after[p.Name] = p.After
+		if p.Group == "" {
 			continue
 		}
 		at := section.get(p.Name).get("group")

@@ -53,7 +53,8 @@ func (r *settingsReader) rejectBesideHost(n *yamlNode) {
 // setHosts completes the endpoints with a host. It needs all services, plans and VIPs.
 func (r *settingsReader) setHosts() {
 	c := &r.s.Hosts
-	if c.Node = r.s.Node.Name; len(c.Endpoints) == 0 {
+	c.Node = r.s.Node.Name
+	if len(c.Endpoints) == 0 {
 		return
 	}
 	c.Resolver.Steered, c.Resolver.Reserved = r.steered, map[netip.Addr]bool{}

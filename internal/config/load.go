@@ -146,7 +146,8 @@ func (l *loader) readFile(name string) ([]byte, error) {
 	if err != nil {
 		return nil, readError(err)
 	}
-	if l.size += len(text); l.size > maxSize {
+	l.size += len(text)
+	if l.size > maxSize {
 		return nil, fmt.Errorf("makes the configuration larger than %d MiB", maxSize>>20)
 	}
 	return text, nil

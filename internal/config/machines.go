@@ -31,7 +31,8 @@ func (r *settingsReader) libvirt(dst *machine.URI) decodeFunc {
 func (r *settingsReader) machineSource(n *yamlNode, from replication.Location) *replication.Machine {
 	m := &replication.Machine{Hypervisors: map[string]machine.URI{}}
 	distinct(r.decoder, &m.Patterns, "patterns", true, r.text)(n)
-	if m.Name = strings.Join(m.Patterns, " "); len(m.Patterns) == 1 && !strings.ContainsAny(m.Name, "*?") {
+	m.Name = strings.Join(m.Patterns, " ")
+	if len(m.Patterns) == 1 && !strings.ContainsAny(m.Name, "*?") {
 		m.Patterns = nil
 	}
 	for _, pattern := range m.Patterns {
@@ -175,7 +176,8 @@ func (r *settingsReader) machinePlaceKeys(p *machine.Place) []key {
 // elementName reads the name of an element in the definition of a machine.
 func (d *decoder) elementName(dst *string) decodeFunc {
 	return d.withText(func(n *yamlNode, text string) {
-		if *dst = text; !machine.ElementName.MatchString(text) {
+		*dst = text
+		if !machine.ElementName.MatchString(text) {
 			d.expected(n, "an element as a dry run names it, such as os/kernel")
 		}
 	})

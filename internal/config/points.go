@@ -71,7 +71,8 @@ func (r *settingsReader) backupSource(n *yamlNode) *replication.Database {
 
 func (r *settingsReader) slotLimit(n *yamlNode, p *replication.Points) {
 	var gib int
-	if integer(r.decoder, &gib, 1, 1_000_000)(n); p != nil && p.Database != nil {
+	integer(r.decoder, &gib, 1, 1_000_000)(n)
+	if p != nil && p.Database != nil {
 		p.Database.SlotLimit = uint64(gib) << 30
 	} else {
 		r.errorf(n, "has no meaning without a database")
@@ -87,7 +88,8 @@ func (r *settingsReader) inexactTables(n *yamlNode, p *replication.Points) {
 	}
 	distinct(r.decoder, tables, "names of tables", true, func(dst *string) decodeFunc {
 		return r.withText(func(v *yamlNode, name string) {
-			if *dst = name; !strings.Contains(name, ".") {
+			*dst = name
+			if !strings.Contains(name, ".") {
 				r.expected(v, "DATABASE.TABLE")
 			}
 		})

@@ -40,7 +40,8 @@ func (d *decoder) withText(read func(n *yamlNode, text string)) decodeFunc {
 			return
 		}
 		var text string
-		if d.text(&text)(n); text != "" {
+		d.text(&text)(n)
+		if text != "" {
 			read(n, text)
 		}
 	}
@@ -52,7 +53,8 @@ func distinct[T comparable](d *decoder, dst *[]T, items string, single bool, rea
 	return func(n *yamlNode) {
 		d.eachItem(n, items, single, func(v *yamlNode) {
 			var one, invalid T
-			switch read(&one)(v); {
+			read(&one)(v)
+			switch {
 			case one == invalid:
 			case slices.Contains(*dst, one):
 				d.errorf(v, "found %s twice", v.describe())

@@ -85,7 +85,8 @@ func (r *settingsReader) setTransfer() {
 			continue
 		}
 		var err error
-		if s.Key, err = transfer.ReadKey(s.KeyFile); !r.s.toleratesKeyError(err) {
+		s.Key, err = transfer.ReadKey(s.KeyFile)
+		if !r.s.toleratesKeyError(err) {
 			r.unusableFile(s.at.get("tsig_file"), err.Error(), "its transfers are refused until it can be used")
 		}
 	}

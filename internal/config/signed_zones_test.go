@@ -49,7 +49,8 @@ func TestSignedZones(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &Settings{Zones: []zones.Spec{{Name: parent, KeyFiles: []string{"key"}}, tc.child}}
-		if s.Transfer.Zones = map[string][]*transfer.Secondary{parent: {{}}}; tc.unsigned {
+		s.Transfer.Zones = map[string][]*transfer.Secondary{parent: {{}}}
+		if tc.unsigned {
 			s.Zones[0].KeyFiles = nil
 		}
 		errs, warns := s.checkSigning(map[string]*zones.Zone{parent: z})

@@ -172,7 +172,8 @@ func findUnsupportedSyntax(tokens token.Tokens) (*token.Token, string) {
 			flow = max(flow-1, 0) // the parser reports a bracket that closes nothing
 		case token.CollectEntryType: // a comma, maybe after the last entry
 			if at := min(flow, maxDepth+1); !endsFlow(tk.NextType()) {
-				if entries[at]++; entries[at] > maxEntries {
+				entries[at]++
+				if entries[at] > maxEntries {
 					return tooMany(tk, entries[at])
 				}
 			}
@@ -190,7 +191,8 @@ func findUnsupportedSyntax(tokens token.Tokens) (*token.Token, string) {
 		if block {
 			column := min(max(p.Column, 0), maxIndent)
 			clear(keys[column+1:])
-			if keys[column]++; keys[column] > maxEntries {
+			keys[column]++
+			if keys[column] > maxEntries {
 				return tooMany(tk, keys[column])
 			}
 		}

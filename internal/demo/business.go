@@ -50,7 +50,8 @@ func (d *Demo) prepareDatabase(ctx context.Context) error {
 			return fmt.Errorf("demo database: %w", err)
 		}
 	}
-	if d.db, err = openDatabase(d.Dir, in, saved, func(a, b string) bool { return d.faults.Load().isCut(a, b) }); err != nil {
+	d.db, err = openDatabase(d.Dir, in, saved, func(a, b string) bool { return d.faults.Load().isCut(a, b) })
+	if err != nil {
 		return err
 	}
 	if d.state.Database.Bin == "" {
@@ -100,7 +101,8 @@ func (d *Demo) openShops() (err error) {
 		b.shop.Store(s)
 	}
 	d.customer = &customer{names: d.resolver(shopName, ""), port: d.state.Balancers}
-	if d.window, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", d.state.Balancers)); err != nil {
+	d.window, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", d.state.Balancers))
+	if err != nil {
 		d.window, err = net.Listen("tcp", "127.0.0.1:0")
 	}
 	return err

@@ -61,7 +61,8 @@ type Demo struct {
 // Run runs the demo until ctx ends. The error of an ended ctx is nil.
 func (d *Demo) Run(ctx context.Context) error {
 	var err error
-	if d.state, err = openFolder(d.Dir); err != nil {
+	d.state, err = openFolder(d.Dir)
+	if err != nil {
 		return err
 	}
 	d.started = make(chan struct{})

@@ -67,7 +67,8 @@ func (s *server) run(ctx context.Context, args ...string) error {
 	if err != nil {
 		return err
 	}
-	if <-c.ended; c.err != nil {
+	<-c.ended
+	if c.err != nil {
 		return s.failed(args[0], c.err)
 	}
 	return nil

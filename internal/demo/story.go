@@ -115,7 +115,8 @@ func (d *Demo) count(ctx context.Context, record []order) (stock, error) {
 		if !o.confirmed() {
 			continue
 		}
-		if s.orders++; rows[o.id] {
+		s.orders++
+		if rows[o.id] {
 			s.rows++
 		}
 	}
@@ -128,7 +129,8 @@ func (s *stock) countPhotos(demo string, record []order) {
 		if !o.confirmed() || !o.photo {
 			continue
 		}
-		if s.photos++; hasPhoto(demo, s.Shop, o.id) {
+		s.photos++
+		if hasPhoto(demo, s.Shop, o.id) {
 			s.files++
 		} else if hasPhoto(demo, o.Shop, o.id) {
 			s.elsewhere++

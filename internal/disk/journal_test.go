@@ -131,7 +131,8 @@ func TestDatabaseIsCompacted(t *testing.T) {
 	d, _ := open(t, filepath.Dir(path))
 	for i := range 20 {
 		d.Mark(Marks{Charts: bytes.Repeat([]byte{byte(i)}, mostGarbage/4)})
-		if d.commit(false); d.State().Size > 2*mostGarbage {
+		d.commit(false)
+		if d.State().Size > 2*mostGarbage {
 			t.Fatalf("the file has %d bytes after %d writes", d.State().Size, i+1)
 		}
 	}

@@ -102,7 +102,8 @@ func (d *doctor) observe(ctx context.Context, checks []check) map[policy.TargetI
 			return
 		}
 		last[o.Target] = o
-		if left[o.Target]--; left[o.Target] <= 0 || o.Outcome == policy.Success {
+		left[o.Target]--
+		if left[o.Target] <= 0 || o.Outcome == policy.Success {
 			delete(left, o.Target)
 		}
 		if len(left) == 0 {

@@ -123,7 +123,8 @@ func Run(ctx context.Context, in Input) Report {
 	d := &doctor{Input: in, ctx: ctx}
 	d.findPeers()
 	for _, s := range subjects {
-		if d.subject = s.name; len(in.Subjects) == 0 || slices.Contains(in.Subjects, s.name) {
+		d.subject = s.name
+		if len(in.Subjects) == 0 || slices.Contains(in.Subjects, s.name) {
 			s.start(d)
 		}
 	}

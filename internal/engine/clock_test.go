@@ -143,7 +143,8 @@ func TestWrongClockEndsNoOrder(t *testing.T) {
 			c.order("b", override(4*time.Hour))
 			c.order("b", drain("c", 4*time.Hour))
 			for _, id := range test.nodes {
-				if c.off[id] = test.off; test.restart {
+				c.off[id] = test.off
+				if test.restart {
 					c.start(id)
 				}
 			}

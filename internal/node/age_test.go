@@ -190,7 +190,8 @@ func (c *agingCluster) checkHistory(n *Node, lastDrill string) {
 // page returns the report of a run or a drill, whose signatures must be valid.
 func (c *agingCluster) page(n *Node, id string) []byte {
 	e, err := n.RunEvidence(c.t.Context(), id)
-	if c.check(err); e.Warning != "" {
+	c.check(err)
+	if e.Warning != "" {
 		c.t.Errorf("report of %s: %s", id, e.Warning)
 	}
 	page, err := runreport.Render(e.Evidence)

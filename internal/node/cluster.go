@@ -41,7 +41,8 @@ func (n *Node) members(d policy.Status) []api.Member {
 	list := make([]api.Member, 0, len(d.Members))
 	for _, m := range d.Members {
 		to := api.NewMember(m, d.Node, isLost(d, m.Site))
-		if to.Version = reports[m.Node].Version; to.Self {
+		to.Version = reports[m.Node].Version
+		if to.Self {
 			to.Version = n.opt.Version.Version
 		}
 		if offset := n.loop.Clock.Offset(m.Node, d.Now); offset != 0 {

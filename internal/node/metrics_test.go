@@ -141,7 +141,8 @@ func TestMetricsOfManyServices(t *testing.T) {
 	r := newRig(t)
 	r.start()
 	for _, sites := range [][]string{{"city-a", "city-b"}, {"city-a"}, nil} {
-		if r.extra = ""; sites != nil {
+		r.extra = ""
+		if sites != nil {
 			r.extra = moreServices(services, r.port, sites...)
 		}
 		r.writeConfig()

@@ -142,7 +142,8 @@ func (n *Node) build(settings *config.Settings, st disk.Stored) error {
 	n.registry = reg
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	var err error
-	if n.keeper, err = zones.OpenKeeper(filepath.Join(settings.DataDir, "zones")); err != nil {
+	n.keeper, err = zones.OpenKeeper(filepath.Join(settings.DataDir, "zones"))
+	if err != nil {
 		return err
 	}
 	n.mainFile = settings.Path

@@ -33,7 +33,8 @@ func (n *Node) drainOf(ctx context.Context, o policy.Order) (plan.Drain, error) 
 // replicas can be stopped. It holds no lock during the switchovers, so that other orders are possible.
 func (n *Node) drainSite(ctx context.Context, d plan.Drain, o policy.Order, g api.OrderOptions) (api.OrderResult, error) {
 	var err error
-	if o.Switches, err = d.Switches(ctx); err != nil {
+	o.Switches, err = d.Switches(ctx)
+	if err != nil {
 		return api.OrderResult{}, err
 	}
 	dry := g

@@ -130,7 +130,8 @@ func (a *announcer) useChecks(vips []config.VIP) {
 	for _, v := range vips {
 		a.services[v.Address] = v.Services
 		for _, c := range v.Checks {
-			if checks[c.ID] = a.checks[c.ID]; checks[c.ID] == nil {
+			checks[c.ID] = a.checks[c.ID]
+			if checks[c.ID] == nil {
 				f := former[v.Address]
 				checks[c.ID] = &localCheck{decide.LocalCheck{Fall: c.Fall, Rise: c.Rise, Health: f.Health, Reason: f.Reason}, v.Address, f.present}
 			}

@@ -138,7 +138,8 @@ func (n *Node) addDrills(ctx context.Context, all *api.Plans, status policy.Stat
 			r.Drill = new(*r.Drill)
 			r.Drill.Unreachable = true
 		}
-		if listed[r.Plan]++; listed[r.Plan] <= drill.Listed {
+		listed[r.Plan]++
+		if listed[r.Plan] <= drill.Listed {
 			all.Drills = append(all.Drills, r)
 		}
 	}

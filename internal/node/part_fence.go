@@ -25,7 +25,8 @@ func (n *Node) fencePart(b *builder) (part, error) {
 	}
 	hypervisor := make(chan struct{}, 1) // a reload can add it
 	configure := func(s *config.Settings) {
-		if n.fencer.Reconfigure(s.Replication); s.Node.Libvirt != "" {
+		n.fencer.Reconfigure(s.Replication)
+		if s.Node.Libvirt != "" {
 			signal(hypervisor)
 		}
 	}

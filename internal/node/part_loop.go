@@ -24,7 +24,8 @@ func (n *Node) loopPart(b *builder) (part, error) {
 		setMembers: func(k *cluster.Keyring, m map[policy.NodeID]cluster.Member) { n.gossip.setMembers(k, m) },
 	}
 	var err error
-	if n.loop, err = newLoop(b.first, b.stored, n.identity.key, n.disk, out, n.log, b.reg); err != nil {
+	n.loop, err = newLoop(b.first, b.stored, n.identity.key, n.disk, out, n.log, b.reg)
+	if err != nil {
 		return part{}, err
 	}
 	n.findings.setKeys(b.settings.Nodes)

@@ -149,7 +149,8 @@ func checkTargets(ctx context.Context, cfg probe.Config, targets []probe.Target)
 			cancel(errors.New(o.Reason))
 			return
 		}
-		if left[o.Target]--; left[o.Target] <= 0 {
+		left[o.Target]--
+		if left[o.Target] <= 0 {
 			delete(left, o.Target)
 		}
 		if len(left) == 0 {

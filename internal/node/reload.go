@@ -258,7 +258,8 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 		}
 	}
 	result.Refused = slices.Concat(result.Refused, n.needRestart(before.settings, settings), settings.UnknownProfiles(), n.earlyKeySteps(ctx, settings, nil))
-	if result.Names, err = n.previewConfig(ctx, settings.Policy); err != nil {
+	result.Names, err = n.previewConfig(ctx, settings.Policy)
+	if err != nil {
 		return result, err
 	}
 	result.Unjudged, err = queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.UncheckedService {

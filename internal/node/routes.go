@@ -88,7 +88,8 @@ func (ages *routeAges) settled(routes []netip.Addr, now time.Time) (list []netip
 		if !ok {
 			start = now
 		}
-		if next[a] = start; now.Sub(start) >= routeSettle {
+		next[a] = start
+		if now.Sub(start) >= routeSettle {
 			list = append(list, a)
 		}
 	}

@@ -217,7 +217,8 @@ func TestBenchSignedFailover(t *testing.T) {
 	for range 5 {
 		t.Run("", func(t *testing.T) { times = append(times, failOverSigned(t, 1000)) })
 	}
-	if slices.Sort(times); len(times) < 5 || times[2] > 20*time.Millisecond {
+	slices.Sort(times)
+	if len(times) < 5 || times[2] > 20*time.Millisecond {
 		t.Error("expected a median of at most 20 ms")
 	}
 	t.Logf("longest wait for the decision loop: %v", times)

@@ -14,7 +14,8 @@ func TestWrongClockKeepsEvents(t *testing.T) {
 		h, seen := newHistory(), &tracker{}
 		h.add(api.Event{At: at})
 		seen.view.Now, seen.decision.ClockDoubt = at.AddDate(2, 0, 0), doubt
-		if h.update(seen); len(h.state.Events) != want {
+		h.update(seen)
+		if len(h.state.Events) != want {
 			t.Errorf("doubt %q: found %d events, expected %d", doubt, len(h.state.Events), want)
 		}
 	}

@@ -93,7 +93,8 @@ func (n *Notifier) Run(ctx context.Context) {
 		case <-due:
 			due = time.After(roundInterval)
 			var err error
-			if s.view, s.decision, err = n.host.Status(ctx); err != nil {
+			s.view, s.decision, err = n.host.Status(ctx)
+			if err != nil {
 				continue
 			}
 			next = s.view.Now

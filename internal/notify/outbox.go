@@ -132,7 +132,8 @@ func (c change) event(view summary.Summary) alert.Event {
 		p, items := c.problem, itemsText(c.problem.Items)
 		e.Code, e.Severity, e.Cause, e.Since = p.Code, p.Severity, p.Cause, cmp.Or(p.Since, view.Now)
 		e.Title, e.Detail, e.Error, e.Command = p.Title, cmp.Or(p.Explanation(), items), p.Error, p.CommandText()
-		if e.Alarm = p.Headline(); items != "" {
+		e.Alarm = p.Headline()
+		if items != "" {
 			e.Alarm += " (" + items + ")"
 		}
 		e.Advice = strings.TrimSpace(words.Clauses(" ", p.Advice, p.Check) + words.Prefix(" ", sentences(c.failovers)) + " " + effectsText(p.Effects))

@@ -25,7 +25,8 @@ func TestFailoverKeepsItsIDWhenItsSiteFailsLater(t *testing.T) {
 				failOver(w)
 				tried = w.expect(4*time.Second, event)[0]
 				w.has(site)
-				if w.expect(time.Minute, "raised site/city-a"); !tried.wanted() {
+				w.expect(time.Minute, "raised site/city-a")
+				if !tried.wanted() {
 					w.t.Error("the event was dropped during its delivery")
 				}
 			})

@@ -23,7 +23,8 @@ type member2 struct {
 }
 
 func decodeMember2(e entry) (m member2, err error) {
-	if m.run, err = decodeRun1(e); err == nil {
+	m.run, err = decodeRun1(e)
+	if err == nil {
 		err = json.Unmarshal(e.Entry.Value, &m)
 	}
 	if err == nil && (m.run.Drill != nil || !slices.Contains(m.Group.Plans, m.run.Plan)) {
@@ -38,7 +39,8 @@ func renderFormat2(cluster string, entries []entry) ([]byte, error) {
 	members := make([]member2, len(entries))
 	for i, e := range entries {
 		m, err := decodeMember2(e)
-		if members[i] = m; err != nil {
+		members[i] = m
+		if err != nil {
 			return nil, err
 		}
 		if first := members[0].Group; m.Group.ID != first.ID || !slices.Equal(m.Group.Plans, first.Plans) || i > 0 && m.position() <= members[i-1].position() {

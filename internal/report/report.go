@@ -40,7 +40,8 @@ func Select(id string, stored []*cluster.Sealed) []*cluster.Sealed {
 		if err != nil {
 			continue
 		}
-		if runs[s] = r; r.ID == id && (subject == nil || r.Drill == nil) { // a drill can't hide a run
+		runs[s] = r
+		if r.ID == id && (subject == nil || r.Drill == nil) { // a drill can't hide a run
 			subject = s
 		}
 	}

@@ -89,7 +89,8 @@ func Prepare(ctx context.Context, settings *config.Settings, d database.Config, 
 	if err != nil {
 		return nil, err
 	}
-	if s.server, err = connect(ctx, d, r.DSNFile); err != nil {
+	s.server, err = connect(ctx, d, r.DSNFile)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -106,7 +107,8 @@ func Prepare(ctx context.Context, settings *config.Settings, d database.Config, 
 		return nil, err
 	}
 	s.Report = Report{Database: d.Name, Server: s.server.Server, Statements: s.accounts.Statements, Settings: []Setting{}, HBA: []string{}, Unchecked: []Unchecked{}}
-	if s.Report.Files, err = s.planFiles(settings, r); err != nil {
+	s.Report.Files, err = s.planFiles(settings, r)
+	if err != nil {
 		return nil, err
 	}
 	return s, s.checkPrimary(ctx, settings)
@@ -205,7 +207,8 @@ func (s *Setup) checkMembers(ctx context.Context) {
 	for i, m := range s.db.Members {
 		all.Go(func() {
 			for end := time.Now().Add(replicationTime); ; time.Sleep(replicationTime / 10) {
-				if found[i], errs[i] = s.checkMember(ctx, m); found[i] == nil && !faultOf(errs[i]).Runs() || time.Now().After(end) {
+				found[i], errs[i] = s.checkMember(ctx, m)
+				if found[i] == nil && !faultOf(errs[i]).Runs() || time.Now().After(end) {
 					return
 				}
 			}

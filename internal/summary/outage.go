@@ -24,7 +24,8 @@ func (v *view) findDowntime() (o downtime) {
 		if !s.down() {
 			continue
 		}
-		if o.down, down[s.Service] = append(o.down, s), true; s.follows != nil {
+		o.down, down[s.Service] = append(o.down, s), true
+		if s.follows != nil {
 			followed[s.follows.Database] = true
 		}
 		for _, c := range s.Cells {

@@ -384,7 +384,8 @@ func (s *Summary) acknowledge(st policy.Status) {
 		open := 0
 		for n := range p.Items {
 			item := &p.Items[n]
-			if item.Ack = cmp.Or(p.Ack, ackOf(st, item.Cause, item.Since)); item.Ack == nil {
+			item.Ack = cmp.Or(p.Ack, ackOf(st, item.Cause, item.Since))
+			if item.Ack == nil {
 				open++
 			}
 		}

@@ -54,7 +54,8 @@ func TestServiceAtACutOffSiteIsUnreachable(t *testing.T) {
 		st := atRemote(2)
 		fail(&st, "remote", "timeout")
 		cutOff(&st, "remote")
-		if st.HasQuorum = quorum; !quorum {
+		st.HasQuorum = quorum
+		if !quorum {
 			cutOff(&st, "city-b")
 		}
 		wantOnScreen(t, screenOf(st, NodeReport{}), "All 2 services are unreachable from here\n", "Look at remote first", "!are down",
@@ -141,7 +142,8 @@ func TestOverrideWithoutACheckIsNotUp(t *testing.T) {
 		st := threeSites(1)
 		n := &st.Services[0].Names[0]
 		n.A, n.AAAA, n.Override = tc.a, tc.aaaa, "service/s000"
-		if tc.own.Node = st.Node; (New(st, []NodeReport{tc.own}).Verdict.Level == policy.OK) != (tc.want == "") {
+		tc.own.Node = st.Node
+		if (New(st, []NodeReport{tc.own}).Verdict.Level == policy.OK) != (tc.want == "") {
 			t.Errorf("%s: found\n%s", name, screenOf(st, tc.own))
 		}
 		if tc.want != "" {
@@ -206,7 +208,8 @@ func TestOutageCountsFromTheAnswer(t *testing.T) {
 	} {
 		st := atRemote(1)
 		fail(&st, "remote", "503")
-		if change(&st.Services[0]); !New(st, nil).Verdict.Since.Equal(ordered) {
+		change(&st.Services[0])
+		if !New(st, nil).Verdict.Since.Equal(ordered) {
 			t.Errorf("%s: the outage lasts since %v, expected %v", name, New(st, nil).Verdict.Since, ordered)
 		}
 	}

@@ -201,7 +201,8 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Warning, "IPv6 is down"+words.Prefix("; ", out.Note)
 	}
 	v.addWrites(&out, s)
-	if out.cutOff = v.cutOff(out); out.Unreachable() {
+	out.cutOff = v.cutOff(out)
+	if out.Unreachable() {
 		out.Note = "unreachable from here"
 	}
 	return out

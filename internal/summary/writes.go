@@ -93,7 +93,8 @@ func writesText(d *policy.DatabaseStatus) words.Message {
 func (v *view) downItem(s Service) Item {
 	item := Item{Cause: "down/" + string(s.Service), Name: string(s.Service)}
 	if s.unanswered {
-		if item.Text = v.outage(s); s.override != "" {
+		item.Text = v.outage(s)
+		if s.override != "" {
 			item.Text = after("", item.Text, "; ") + v.overrideNote(s.override)
 		}
 		for _, c := range s.Cells {

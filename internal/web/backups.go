@@ -82,7 +82,8 @@ func (d *Dashboard) describeBackup(s *state, b datasetStore, period time.Duratio
 		return v
 	}
 	v.listing = d.catalog.get(b.Status)
-	if v.Pending = v.pending; v.err != nil {
+	v.Pending = v.pending
+	if v.err != nil {
 		v.Notice, v.Error = "The recovery points can't be listed.", v.err.Error()
 	}
 	if !v.read.IsZero() {

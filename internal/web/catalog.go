@@ -71,7 +71,8 @@ func (c *catalog) get(s replication.Status) listing {
 	defer c.mu.Unlock()
 	key := s.Dataset + "/" + s.Target
 	e := cmp.Or(c.entries[key], &catalogEntry{dataset: s.Dataset, store: s.Target})
-	if c.entries[key], e.wanted = e, time.Now(); !e.pending && (e.wanted.After(e.expires) || e.serial != s.Stored) {
+	c.entries[key], e.wanted = e, time.Now()
+	if !e.pending && (e.wanted.After(e.expires) || e.serial != s.Stored) {
 		e.pending, e.serial, c.queue = true, s.Stored, append(c.queue, e)
 		c.signal()
 	}
@@ -111,7 +112,8 @@ func (c *catalog) read(ctx context.Context, e *catalogEntry) {
 	defer func() { // also after a panic
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if e.pending, e.err = false, err; err == nil { // backup.ErrNone is no empty listing: a directory may not be mounted
+		e.pending, e.err = false, err
+		if err == nil { // backup.ErrNone is no empty listing: a directory may not be mounted
 			e.listing = newListing(found, begun)
 		}
 		e.expires = time.Now().Add(min(max(time.Minute, 20*time.Since(begun)), 15*time.Minute)) // a slow store is read less often

@@ -55,7 +55,8 @@ func (s *state) groupRun(g plan.GroupRun) runData {
 		}
 		d.Steps = append(d.Steps, row)
 	}
-	if d.Blocks = len(blocked) > 0; d.Blocks {
+	d.Blocks = len(blocked) > 0
+	if d.Blocks {
 		d.Writes = "Writes are blocked in " + plan.NamePlans(blocked) + "."
 	}
 	if asked, least := g.Questions(), g.LeastApproved(); len(asked) > 0 {
@@ -84,7 +85,8 @@ func (s *state) groups(plans []planData) (list []planData) {
 		if g, found := plan.FindGroupRun(s.plans.Runs, name); found {
 			d.Last = fmt.Sprintf("last run: %s, %s, %s", g.Verb(), g.State, s.clock(g.Started))
 		}
-		if d.Goals = s.lastDrill(plan.Overview{Name: name}); s.role >= api.Operate {
+		d.Goals = s.lastDrill(plan.Overview{Name: name})
+		if s.role >= api.Operate {
 			d.DryRun = dryRunURL(name, s.nextKind(members[0]))
 		}
 		list = append(list, d)
@@ -126,7 +128,8 @@ func (d *Dashboard) completeGroupForm(ctx context.Context, form formData, q plan
 		form.Remedy = cmp.Or(form.Remedy, remedy)
 		return form
 	}
-	if q.DataLoss = true; len(f.Obstacles()) > 0 && !q.Planned() {
+	q.DataLoss = true
+	if len(f.Obstacles()) > 0 && !q.Planned() {
 		if without, err := d.backend.DryRunGroup(ctx, q); err == nil && len(without.Moving()) > len(f.Moving()) {
 			f, form.Confirm, form.Command = without, []string{ignoreDataLoss}, form.Command+" --break-glass data-loss"
 		}
@@ -187,7 +190,8 @@ func (d *Dashboard) changeGroup(ctx context.Context, caller api.Caller, f url.Va
 		return err
 	}
 	if !f.Has(paramAction) {
-		if c.Action = "confirm"; json.Unmarshal([]byte(f.Get(paramEffect)), &c.Questions) != nil || len(c.Questions) == 0 {
+		c.Action = "confirm"
+		if json.Unmarshal([]byte(f.Get(paramEffect)), &c.Questions) != nil || len(c.Questions) == 0 {
 			return api.ErrInvalid.Errorf("the form has no question")
 		}
 		if len(f[paramConfirm]) < len(groupConfirmations(c.Questions)) {

@@ -88,7 +88,8 @@ func (s *state) nextStep(next *policy.Order, command string) stepData {
 	if v := next.Override; v != nil && (v.Site == "" || v.TTL != 0 || policy.ParseScope(next.Key).Type == policy.ScopeName) {
 		return d // the form has no fields for addresses, a TTL or a single name
 	}
-	if d.URL = s.orderURL(*next); d.URL != "" {
+	d.URL = s.orderURL(*next)
+	if d.URL != "" {
 		d.Label = summary.Describe(*next).Title + "…"
 		if next.Override != nil && next.For == 0 {
 			d.URL += "&" + paramFor + "=" + noExpiry

@@ -180,7 +180,8 @@ func (s *state) recoveryPlans() any {
 	var list []planData
 	for _, p := range s.plans.Plans {
 		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To) + words.Prefix(", after ", plan.NamePlans(p.After)), Obstacles: p.Obstacles, Last: "never executed"}
-		if d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...); s.role >= api.Operate {
+		d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...)
+		if s.role >= api.Operate {
 			d.DryRun = dryRunURL(p.Name, s.nextKind(p))
 		}
 		d.Goals = append(d.Goals, s.lastDrill(p)...)

@@ -105,7 +105,8 @@ func TestCommandHasTheEffectOfItsForm(t *testing.T) {
 		d, f := New(b, slog.New(slog.DiscardHandler), nil, nil), url.Values{paramRun: {"to-b-1"}, paramAction: {c.action}}
 		b.plans.Runs = []plan.Run{switchover(plan.Paused, c.seen)}
 		form, _ := d.commandForm(t.Context(), f)
-		if f.Set(paramEffect, form.Digest); c.confirmed {
+		f.Set(paramEffect, form.Digest)
+		if c.confirmed {
 			f[paramConfirm] = form.Confirm
 		}
 		b.plans.Runs = []plan.Run{switchover(plan.Paused, c.now)}

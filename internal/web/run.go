@@ -255,7 +255,8 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 	if q.Dataset != "" {
 		return d.restoreForm(ctx, s, form, q)
 	}
-	if form.Title = s.runTitle(q.Kind, q.Plan); len(s.plans.Members(q.Plan)) > 0 {
+	form.Title = s.runTitle(q.Kind, q.Plan)
+	if len(s.plans.Members(q.Plan)) > 0 {
 		return d.completeGroupForm(ctx, form, q), nil
 	}
 	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked

@@ -90,7 +90,8 @@ func (v *view) refresh(ctx context.Context) error {
 		return err
 	}
 	if time.Since(v.eventsRead) > eventsFreshFor {
-		if v.events, err = v.backend.Events(ctx, s.now().Add(-time.Hour), s.now()); err != nil {
+		v.events, err = v.backend.Events(ctx, s.now().Add(-time.Hour), s.now())
+		if err != nil {
 			return err
 		}
 		v.eventsRead = time.Now()
@@ -142,10 +143,12 @@ func (v *view) renderRows(s *state, version int64) error {
 func readState(ctx context.Context, b Backend, role api.Role) (*state, error) {
 	s := &state{role: role, storeSites: b.StoreSites()}
 	var err error
-	if s.Status, err = b.Status(ctx); err != nil {
+	s.Status, err = b.Status(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if s.datasets, err = b.Replication(ctx); err != nil {
+	s.datasets, err = b.Replication(ctx)
+	if err != nil {
 		return nil, err
 	}
 	s.plans, err = b.Plans(ctx)

@@ -207,7 +207,8 @@ func (d *Dashboard) explain(ctx context.Context, role api.Role, service string) 
 		}
 		list := make([]policy.Explanation, len(svc.Names))
 		for i, name := range svc.Names {
-			if list[i], err = d.backend.Explain(ctx, policy.Query{Name: api.Canonical(name)}); err != nil {
+			list[i], err = d.backend.Explain(ctx, policy.Query{Name: api.Canonical(name)})
+			if err != nil {
 				return "", err
 			}
 		}

@@ -20,8 +20,10 @@ type Client struct {
 // Dial connects to an export, and to its dirty bitmap unless that is "". When ctx ends, all calls of the client fail.
 func Dial(ctx context.Context, socket, export, bitmap string) (_ *Client, err error) {
 	c := &Client{}
-	if c.disk, err = connect(ctx, socket, export, allocation); err == nil && bitmap != "" {
-		if c.bitmap, err = connect(ctx, socket, export, "qemu:dirty-bitmap:"+bitmap); err != nil {
+	c.disk, err = connect(ctx, socket, export, allocation)
+	if err == nil && bitmap != "" {
+		c.bitmap, err = connect(ctx, socket, export, "qemu:dirty-bitmap:"+bitmap)
+		if err != nil {
 			c.disk.close()
 		}
 	}
@@ -33,7 +35,8 @@ func Dial(ctx context.Context, socket, export, bitmap string) (_ *Client, err er
 
 // Close ends the connections. It returns nil.
 func (c *Client) Close() error {
-	if c.disk.close(); c.bitmap != nil {
+	c.disk.close()
+	if c.bitmap != nil {
 		c.bitmap.close()
 	}
 	return nil

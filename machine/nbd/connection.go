@@ -91,7 +91,8 @@ func (c *connection) negotiate(export, metaContext string) error {
 	infos, err := c.option(optGo, pack(export, uint16(0)))
 	for _, info := range infos {
 		if len(info) == 12 && order.Uint16(info) == infoExport {
-			if c.size = int64(order.Uint64(info[2:])); c.size >= 0 {
+			c.size = int64(order.Uint64(info[2:]))
+			if c.size >= 0 {
 				return nil
 			}
 		}

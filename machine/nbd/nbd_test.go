@@ -62,7 +62,8 @@ func TestClientReadsFromQEMU(t *testing.T) {
 	defer stop()
 	c, err := Dial(t.Context(), socket, "vda", "since")
 	for end := time.Now().Add(time.Minute); err != nil; c, err = Dial(t.Context(), socket, "vda", "since") {
-		if time.Sleep(10 * time.Millisecond); time.Now().After(end) {
+		time.Sleep(10 * time.Millisecond)
+		if time.Now().After(end) {
 			t.Fatal(err)
 		}
 	}
@@ -169,7 +170,8 @@ func TestBlockPullKeepsHoles(t *testing.T) {
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-machine", "none", "-display", "none", "-qmp", "stdio", "-drive", "if=none,id=vda,file="+image)
 	in, err := qemu.StdinPipe()
 	out, err2 := qemu.StdoutPipe()
-	if qemu.Stderr = os.Stderr; errors.Join(err, err2, qemu.Start()) != nil {
+	qemu.Stderr = os.Stderr
+	if errors.Join(err, err2, qemu.Start()) != nil {
 		t.Fatal("QEMU does not start")
 	}
 	_, _ = io.WriteString(in, `{"execute":"qmp_capabilities"} {"execute":"block-stream","arguments":{"device":"vda"}}`)

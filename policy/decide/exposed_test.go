@@ -46,10 +46,12 @@ func TestExposedNodesArePassedOver(t *testing.T) {
 func TestExposedNodeEndsNoWait(t *testing.T) {
 	s, _ := Start(withExposed("edge"), Stored{}, epochStart)
 	Step(s, hostileVotes(s), epochStart)
-	if Step(s, Synced{"dmz-b", "dmz-r"}, epochStart); s.WaitingForPeers() == "" {
+	Step(s, Synced{"dmz-b", "dmz-r"}, epochStart)
+	if s.WaitingForPeers() == "" {
 		t.Error("the node serves after an exchange with exposed nodes only")
 	}
-	if Step(s, Synced{"edge-b", "edge-r"}, epochStart); s.WaitingForPeers() != "" {
+	Step(s, Synced{"edge-b", "edge-r"}, epochStart)
+	if s.WaitingForPeers() != "" {
 		t.Error("the node still waits after an exchange with all sites")
 	}
 }

@@ -131,7 +131,8 @@ func TestOverrideOfARemovedServiceHasNoEffect(t *testing.T) {
 	giveOrder(t, s, overrideOrder("name/s0000.example.", &policy.Override{Addresses: addrs("10.1.0.0"), Plain: true}), now)
 	cfg := *s.ix.cfg
 	cfg.Services = nil
-	if Step(s, Reconfigured{&cfg}, now); s.rev.Records != nil {
+	Step(s, Reconfigured{&cfg}, now)
+	if s.rev.Records != nil {
 		t.Errorf("records: %v", s.rev.Records)
 	}
 }

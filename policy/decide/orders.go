@@ -159,7 +159,8 @@ func withOnlyItsEffect(e policy.Entry) policy.Entry {
 		return e
 	}
 	services := loweredServices(e)
-	if e.Value = nil; len(services) > 0 {
+	e.Value = nil
+	if len(services) > 0 {
 		e.Value, _ = json.Marshal(policy.RunEffect{Services: services, LowTTL: true}) // plain fields
 	}
 	return e

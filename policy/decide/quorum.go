@@ -63,7 +63,8 @@ func (s *State) WrittenWhileLost(e policy.Entry) bool {
 func (st *step) updateVotingSites() {
 	voting, count := make([]bool, len(st.ix.sites)), 0
 	for i := range st.ix.sites {
-		if voting[i] = st.isVotingSite(i); voting[i] {
+		voting[i] = st.isVotingSite(i)
+		if voting[i] {
 			count++
 		}
 	}

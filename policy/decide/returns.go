@@ -74,7 +74,8 @@ func (s *State) checkReadmission(in *serviceInfo, e int, b bound, c chain, views
 		r.ready, r.gate, r.why = false, gate, "gate "+gate+" is closed"
 	}
 	if r.ready && c.move != nil {
-		if r.stale, r.expires = s.staleCopies(s.returnCopies(in, e, views), c.move.Changed); len(r.stale) > 0 {
+		r.stale, r.expires = s.staleCopies(s.returnCopies(in, e, views), c.move.Changed)
+		if len(r.stale) > 0 {
 			r.ready, r.why = false, "it "+lacksCopies(r.stale)
 		}
 	}

@@ -77,7 +77,8 @@ func TestUpdatesFollowTheirModel(t *testing.T) {
 			if errors.Is(err, policy.ErrTooManyTexts) != full {
 				t.Fatalf("error %v with %d values", err, len(next))
 			}
-			if Step(there, Merged(entries), now); !full {
+			Step(there, Merged(entries), now)
+			if !full {
 				model[key] = next
 			}
 			want := slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(model["a"])), maps.Keys(model["b"])))))

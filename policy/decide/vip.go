@@ -19,7 +19,8 @@ func (st *step) nextVIPs(force bool) (vips []policy.VIP, changed bool) {
 	for _, a := range st.ix.cfg.VIPs {
 		if own := st.ix.ownSite(); own >= 0 && st.announcedAt(a, own) {
 			v := st.vipOn(a, st.ix.self)
-			if lowered[a] = st.downReason(a, own); v.Withdrawn == "" {
+			lowered[a] = st.downReason(a, own)
+			if v.Withdrawn == "" {
 				v.LowPreference = cmp.Or(v.LowPreference, lowered[a])
 			}
 			vips = append(vips, v)
@@ -188,7 +189,8 @@ func (c *LocalCheck) Add(o policy.Observation) {
 		c.different = 0
 		return
 	}
-	if c.different++; c.different >= need {
+	c.different++
+	if c.different >= need {
 		c.Health, c.different = next, 0
 	}
 }

@@ -191,7 +191,8 @@ func DecodeReasons(data []byte) ([]Reason, error) {
 			return nil, errors.New("reasons: truncated")
 		}
 		r.Target, r.Text = policy.TargetID(target), text
-		if r.Since, ok = cutMillis(rest); !ok {
+		r.Since, ok = cutMillis(rest)
+		if !ok {
 			return nil, errors.New("reasons: time outside the years 1 to 9999")
 		}
 		list, data = append(list, r), rest[7:]

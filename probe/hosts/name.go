@@ -71,7 +71,8 @@ func (n *name) apply(l Lookup, now time.Time) {
 		n.missing[a] = 0
 	}
 	n.prune()
-	if n.ignored = slices.Concat(l[0].Ignored, l[1].Ignored); len(n.ignored) == 0 {
+	n.ignored = slices.Concat(l[0].Ignored, l[1].Ignored)
+	if len(n.ignored) == 0 {
 		n.ignoredSince = time.Time{}
 	} else if n.ignoredSince.IsZero() {
 		n.ignoredSince = now
@@ -120,7 +121,8 @@ func (n *name) prune() {
 	slices.SortStableFunc(all, func(a, b netip.Addr) int { return cmp.Compare(n.missing[a], n.missing[b]) })
 	kept, count := map[netip.Addr]time.Duration{}, map[bool]int{}
 	for _, a := range all {
-		if count[a.Is4()]++; count[a.Is4()] <= policy.MaxHostAddresses && n.missing[a] < missingTTLs*n.ttl {
+		count[a.Is4()]++
+		if count[a.Is4()] <= policy.MaxHostAddresses && n.missing[a] < missingTTLs*n.ttl {
 			kept[a] = n.missing[a]
 		}
 	}

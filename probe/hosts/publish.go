@@ -121,7 +121,8 @@ func (t *tracker) follow(v View, now time.Time) {
 				n.missing[a] = 0
 			}
 		}
-		if n.prune(); v.Authors[e.Key()] != t.node && n.answered {
+		n.prune()
+		if v.Authors[e.Key()] != t.node && n.answered {
 			e.heldUntil = now.Add(holdDown)
 		}
 		e.stored = next

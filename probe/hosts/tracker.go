@@ -112,7 +112,8 @@ func (t *tracker) observe(o policy.Observation) (combined []policy.Observation, 
 	order := []policy.Outcome{policy.Success, policy.Timeout, policy.Refused, policy.Unable}
 	best := o
 	for _, other := range a.of.addresses {
-		if other.fresh = false; slices.Index(order, other.last.Outcome) < slices.Index(order, best.Outcome) {
+		other.fresh = false
+		if slices.Index(order, other.last.Outcome) < slices.Index(order, best.Outcome) {
 			best = other.last
 		}
 	}
@@ -127,11 +128,13 @@ func (a *address) count(o policy.Observation) bool {
 	switch o.Outcome {
 	case policy.Unable:
 	case policy.Success:
-		if a.fails, a.successes = 0, a.successes+1; !a.fell || a.successes >= a.of.Rise {
+		a.fails, a.successes = 0, a.successes+1
+		if !a.fell || a.successes >= a.of.Rise {
 			a.state = policy.Up
 		}
 	default:
-		if a.fails, a.successes = a.fails+1, 0; a.fails >= a.of.Fall {
+		a.fails, a.successes = a.fails+1, 0
+		if a.fails >= a.of.Fall {
 			a.state, a.fell = policy.Down, a.fell || a.state == policy.Up
 		}
 	}

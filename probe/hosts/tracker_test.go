@@ -85,7 +85,8 @@ func (r *rig) second() {
 func TestLookupsFollowTheTTL(t *testing.T) {
 	for ttl, want := range map[time.Duration]int{0: 24, 5 * time.Second: 24, 30 * time.Second: 4, time.Hour: 2} {
 		r := newRig(t, found("192.0.2.1", ttl))
-		if r.after(120, "192.0.2.1", true); r.lookups != want {
+		r.after(120, "192.0.2.1", true)
+		if r.lookups != want {
 			t.Errorf("TTL %v: found %d lookups in 2 minutes, expected %d", ttl, r.lookups, want)
 		}
 	}
@@ -129,10 +130,12 @@ func TestOutageOfTheResolverExpiresNothing(t *testing.T) {
 	r := newRig(t, found("192.0.2.1 192.0.2.2", 0))
 	r.after(5, "192.0.2.1 192.0.2.2", true)
 	r.dns = Lookup{servfail, servfail}
-	if r.after(300, "192.0.2.1 192.0.2.2", true); len(r.alarms(r.now)) > 0 {
+	r.after(300, "192.0.2.1 192.0.2.2", true)
+	if len(r.alarms(r.now)) > 0 {
 		t.Errorf("found %v before 5 minutes", r.alarms(r.now))
 	}
-	if r.after(1, "192.0.2.1 192.0.2.2", true); len(r.alarms(r.now)) != 1 {
+	r.after(1, "192.0.2.1 192.0.2.2", true)
+	if len(r.alarms(r.now)) != 1 {
 		t.Error("found no alarm after 5 minutes")
 	}
 	r.tracker = tracker{} // a restart
@@ -145,7 +148,8 @@ func TestOutageOfTheResolverExpiresNothing(t *testing.T) {
 
 func TestFailingAAAAIsNoOutage(t *testing.T) {
 	r := newRig(t, Lookup{found("192.0.2.1", 0)[0], servfail})
-	if r.after(600, "192.0.2.1", true); len(r.alarms(r.now)) > 0 {
+	r.after(600, "192.0.2.1", true)
+	if len(r.alarms(r.now)) > 0 {
 		t.Errorf("found %v", r.alarms(r.now))
 	}
 	r.dns[1] = Response{Addresses: addrs("2001:db8::1")}
@@ -162,11 +166,13 @@ func TestMissingNameIsDownAlthoughItsAddressesAnswer(t *testing.T) {
 	r.after(1, "192.0.2.1", false)
 	r.tracker = tracker{} // a restart
 	r.configure("a", []Endpoint{shop})
-	if r.after(1, "192.0.2.1", false); !r.stored.Missing {
+	r.after(1, "192.0.2.1", false)
+	if !r.stored.Missing {
 		t.Error("the entry does not say that the name is missing")
 	}
 	r.dns = found("192.0.2.7", 0)
-	if r.after(5, "192.0.2.7", true); r.stored.Missing {
+	r.after(5, "192.0.2.7", true)
+	if r.stored.Missing {
 		t.Error("the entry still says that the name is missing")
 	}
 }
@@ -177,7 +183,8 @@ func TestNameThatExistsAgainIsNotMissing(t *testing.T) {
 	r.dns = Lookup{}
 	r.after(20, "192.0.2.1", false)
 	r.dns, r.dead = found("192.0.2.7", 0), "192.0.2.7"
-	if r.after(5, "", false); r.stored.Missing {
+	r.after(5, "", false)
+	if r.stored.Missing {
 		t.Error("the entry hides a broken load balancer as a missing one")
 	}
 }

@@ -181,7 +181,8 @@ func (m *Measurer) measure(ctx context.Context) error {
 	var from [flows]flow
 	for i := range from {
 		f := &from[i]
-		if f.socket, err = openSocket(netip.AddrPortFrom(m.cfg.Address, 0)); err != nil {
+		f.socket, err = openSocket(netip.AddrPortFrom(m.cfg.Address, 0))
+		if err != nil {
 			return err
 		}
 		defer f.close()

@@ -54,7 +54,8 @@ type Sample struct {
 
 func (s *Sample) add(path string) {
 	const most = 3
-	if s.Count++; s.Count <= most {
+	s.Count++
+	if s.Count <= most {
 		s.First = append(s.First, path)
 	}
 }

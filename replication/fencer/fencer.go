@@ -120,7 +120,8 @@ func (f *Fencer) work(ctx context.Context, dataset string, g *guest, wake <-chan
 		g.cfg, g.order = f.cfg, f.orders[dataset]
 		f.mu.Unlock()
 		var s Status
-		if g.dataset, _ = g.cfg.Find(dataset); Watches(g.dataset, g.cfg.Node, g.cfg.Site) {
+		g.dataset, _ = g.cfg.Find(dataset)
+		if Watches(g.dataset, g.cfg.Node, g.cfg.Site) {
 			s = g.reconcile(ctx)
 		}
 		if ctx.Err() == nil {
@@ -147,7 +148,8 @@ func (f *Fencer) publish(dataset string, s Status) {
 	if f.status[dataset] != s {
 		defer f.changed()
 	}
-	if f.status[dataset] = s; s == (Status{}) {
+	f.status[dataset] = s
+	if s == (Status{}) {
 		delete(f.status, dataset)
 	}
 }

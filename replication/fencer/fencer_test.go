@@ -84,7 +84,8 @@ func TestWhichNodesWatch(t *testing.T) {
 		if Watches(d, "no-hypervisor", cfg.Site) {
 			t.Errorf("a node at %s watches without a hypervisor", cfg.Site)
 		}
-		if d.Points.Places = nil; Watches(d, node, cfg.Site) {
+		d.Points.Places = nil
+		if Watches(d, node, cfg.Site) {
 			t.Errorf("%s watches a machine that no plan can move", node)
 		}
 	}

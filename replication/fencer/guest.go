@@ -96,7 +96,8 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 	s.Stopped = !m.autostart && (m.state == machine.ShutOff || m.state == Absent || m.state != machine.Running && held)
 	if g.order.Do == Restart && g.order.Awaited && s.Current() && m.state == machine.Running && !g.ready {
 		err := g.dataset.Machine().CheckReady(ctx, h)
-		if g.ready = err == nil; err != nil {
+		g.ready = err == nil
+		if err != nil {
 			s.Unready = fmt.Sprintf("%.*s", maxError, words.OneLine(err.Error()))
 		}
 	}
@@ -106,7 +107,8 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 // inspect returns the machine. Its state is Absent if the hypervisor has none, or another one with that name.
 func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	name := g.dataset.Machine().Name
-	if m.Machine, err = h.Machine(name); errors.Is(err, machine.ErrUnknown) {
+	m.Machine, err = h.Machine(name)
+	if errors.Is(err, machine.ErrUnknown) {
 		g.journal.Vacant, g.journal.Intruded = g.journal.Home != "", time.Time{}
 		return found{state: Absent}, nil
 	} else if err != nil {
@@ -116,7 +118,8 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	if err != nil {
 		return m, err
 	}
-	if m.origin = machine.OriginOf(definition); !g.belongs(m.origin) {
+	m.origin = machine.OriginOf(definition)
+	if !g.belongs(m.origin) {
 		return found{state: Absent, namesake: m.Instance() > 0 && m.origin == machine.Origin{}}, nil
 	}
 	var errs [3]error
@@ -214,7 +217,8 @@ func (g *guest) restart(m found) (err error) {
 		err = m.Resume()
 	case m.state == machine.ShutOff && f.Running != 0:
 		g.log.Info("starting a machine again", "run", g.order.Run)
-		if g.ready, late, err = false, false, m.ReleaseFromBackup(); err == nil {
+		g.ready, late, err = false, false, m.ReleaseFromBackup()
+		if err == nil {
 			err = m.Start()
 		}
 	}

@@ -88,7 +88,8 @@ func TestFenceAndRollback(t *testing.T) {
 	asked := g.journal.Fence.Asked.Add(-askInterval)
 	g.journal.Fence.Asked = asked
 	g.save()
-	if r.execute(shutdown, "running", false); !r.restarted().journal.Fence.Asked.After(asked) {
+	r.execute(shutdown, "running", false)
+	if !r.restarted().journal.Fence.Asked.After(asked) {
 		t.Error("the request to shut down was not repeated")
 	}
 
@@ -109,7 +110,8 @@ func TestFenceAndRollback(t *testing.T) {
 	r.hv.Virsh("start web; autostart web --disable")
 	process := r.hv.Virsh("domid web")
 	r.execute(pause, "paused", true)
-	if r.execute(rollback, "running", false); r.hv.Virsh("domid web") != process {
+	r.execute(rollback, "running", false)
+	if r.hv.Virsh("domid web") != process {
 		t.Error("the machine was started again")
 	}
 }
@@ -219,7 +221,8 @@ func TestJournalNeverStopsAFence(t *testing.T) {
 		before = append(before, r.machine())
 		return os.WriteFile(path, text, 0o600)
 	}
-	if r.execute(pause, "paused", true); len(before) != 1 || before[0] != "running with autostart" {
+	r.execute(pause, "paused", true)
+	if len(before) != 1 || before[0] != "running with autostart" {
 		t.Errorf("the journal was written while the machine was %q", before)
 	}
 }

@@ -39,7 +39,8 @@ func (g *guest) load() {
 	if err == nil {
 		err = json.Unmarshal(text, &g.journal)
 	}
-	if g.saved = g.journal; err != nil && !errors.Is(err, fs.ErrNotExist) {
+	g.saved = g.journal
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		g.log.Error("the journal of fences can't be read, so a rollback may not start the machine", "error", err)
 	}
 }

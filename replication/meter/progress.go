@@ -92,7 +92,8 @@ func (p *Progress) Amount(now time.Time) Amount {
 	a.Objects = max(0, p.Objects.Load()-a.DoneObjects)
 	a.Bytes = max(0, p.Bytes.Load()-a.DoneBytes) // failed attempts count too
 	if passed := now.Sub(p.Started).Seconds(); passed >= 1 && a.DoneObjects+a.DoneBytes > 0 {
-		if a.Rate = int64(float64(a.DoneBytes) / passed); !a.Unbounded() {
+		a.Rate = int64(float64(a.DoneBytes) / passed)
+		if !a.Unbounded() {
 			a.Left = time.Duration(math.Ceil(passed*(1/a.Share()-1))) * time.Second
 		}
 	}

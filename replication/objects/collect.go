@@ -334,7 +334,8 @@ func (r *Pass) doWithCollector(ctx context.Context) error {
 	}
 	defer pending.close()
 	c := r.collector
-	if c.doubtful, err = newSpool(r.opts.SpoolDir); err != nil {
+	c.doubtful, err = newSpool(r.opts.SpoolDir)
+	if err != nil {
 		return err
 	}
 	defer c.doubtful.close()

@@ -23,7 +23,8 @@ type aged struct{ store.Store }
 func (a aged) List(ctx context.Context, prefix, after string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
 		for o, err := range a.Store.List(ctx, prefix, after) {
-			if o.Modified = o.Modified.Add(-time.Hour); !yield(o, err) {
+			o.Modified = o.Modified.Add(-time.Hour)
+			if !yield(o, err) {
 				return
 			}
 		}

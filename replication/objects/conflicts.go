@@ -40,7 +40,8 @@ func (r *Pass) eachConflict(ctx context.Context, use func(at Ledger, o store.Obj
 func (r *Pass) listConflicts(ctx context.Context) (*Kept, error) {
 	var found Kept
 	err := r.eachConflict(ctx, func(at Ledger, o store.Object) error {
-		if found.Count++; len(found.First) < sampled {
+		found.Count++
+		if len(found.First) < sampled {
 			found.First = append(found.First, "* "+at.Name+"/"+o.Key)
 		}
 		return nil

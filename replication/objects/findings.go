@@ -102,7 +102,8 @@ func (f *Failed) Add(key string, err error) {
 	if f.First == nil {
 		f.First = map[string]string{}
 	}
-	if f.Count++; len(f.First) < sampled {
+	f.Count++
+	if len(f.First) < sampled {
 		f.First[key] = err.Error()
 	}
 }

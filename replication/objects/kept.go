@@ -31,7 +31,8 @@ func (r *Pass) Begin(s *Findings, first, troubled bool) {
 	if r.opts.Since.IsZero() {
 		return
 	}
-	if r.reversed = true; r.collector != nil { // it knows the changes of the former source
+	r.reversed = true
+	if r.collector != nil { // it knows the changes of the former source
 		r.collector.first, r.collector.resumed = first, first || troubled
 		return
 	}
@@ -89,12 +90,14 @@ func (r *Pass) keep(p pair) error {
 	r.keptOld = r.keptOld || old
 	fromFormerSource := r.predates(p) || p.target.Modified.Before(r.keepBefore)
 	if fromFormerSource || old && p.extra() {
-		if r.kept = r.kept.add(p); !p.extra() && !r.predates(p) {
+		r.kept = r.kept.add(p)
+		if !p.extra() && !r.predates(p) {
 			r.conflicts++ // the copy lacks a newer version
 		}
 		return nil
 	}
-	if r.foreign = r.foreign.add(p); !p.extra() {
+	r.foreign = r.foreign.add(p)
+	if !p.extra() {
 		r.conflicts++
 	}
 	return nil

@@ -95,7 +95,8 @@ func TestOverloadedTarget(t *testing.T) {
 		storetest.Keys(t, target.Store, "")
 		until.Store(new(time.Now().Add(4 * time.Second)))
 		err := pass(t, source, target, nil)
-		if until.Store(nil); err != nil || len(storetest.Keys(t, target.Store, "")) != count {
+		until.Store(nil)
+		if err != nil || len(storetest.Keys(t, target.Store, "")) != count {
 			t.Errorf("%s: found %v, expected all copies", name, err)
 		}
 	}

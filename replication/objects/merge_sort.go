@@ -19,7 +19,8 @@ func sortListing(listing iter.Seq2[store.Object, error], spoolDir string, atOnce
 		defer s.close()
 		for o, err := range listing {
 			if err == nil {
-				if s.batch = append(s.batch, o); len(s.batch) == atOnce {
+				s.batch = append(s.batch, o)
+				if len(s.batch) == atOnce {
 					err = s.spill()
 				}
 			}
@@ -51,7 +52,8 @@ func (s *sorter) sortBatch() {
 
 // spill moves the batch to a file.
 func (s *sorter) spill() error {
-	if s.sortBatch(); len(s.files) == 0 || s.batch[0].Key <= s.last {
+	s.sortBatch()
+	if len(s.files) == 0 || s.batch[0].Key <= s.last {
 		file, err := newSpool(s.spoolDir)
 		if err != nil {
 			return err

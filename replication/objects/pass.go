@@ -419,7 +419,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 			d = equal
 		}
 	}
-	if p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0); p.compared {
+	p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0)
+	if p.compared {
 		d, err = r.compareContents(ctx, p)
 	}
 	failed := attempt{err: err, compares: true, unverified: true, again: func(ctx context.Context) error { return r.handle(ctx, p) }}
@@ -463,7 +464,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if rel == newer {
 		return r.takeBack(ctx, p)
 	}
-	if p.conflict = rel == concurrent; foreign || r.predates(p) {
+	p.conflict = rel == concurrent
+	if foreign || r.predates(p) {
 		return r.keep(p)
 	}
 	if p.compared {

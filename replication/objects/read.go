@@ -53,7 +53,8 @@ func Read(ctx context.Context, from Place, dir string, room int64, p *meter.Prog
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return r.result, err
 		}
-		if r.to, err = os.OpenRoot(dir); err != nil {
+		r.to, err = os.OpenRoot(dir)
+		if err != nil {
 			return r.result, err
 		}
 		defer r.to.Close()

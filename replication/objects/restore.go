@@ -185,7 +185,10 @@ func (r *objectRestore) skip(p pair, present bool) {
 	defer r.mu.Unlock()
 	if present {
 		r.result.Present++
-	} else if r.result.Conflicts++; len(r.result.First) < sampled {
+		return
+	}
+	r.result.Conflicts++
+	if len(r.result.First) < sampled {
 		r.result.First = append(r.result.First, p.key)
 	}
 }

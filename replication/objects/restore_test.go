@@ -144,7 +144,8 @@ func TestCompareAndRestore(t *testing.T) {
 			t.Errorf("(-copy +restored):\n%s", diff)
 		}
 		header := stat(t, back, "sub/c").Header
-		if delete(header, store.ModeHeader); len(header) != 2 { // those of storetest.Put
+		delete(header, store.ModeHeader)
+		if len(header) != 2 { // those of storetest.Put
 			t.Errorf("a restored object has the header %q", header)
 		}
 	})

@@ -142,7 +142,8 @@ func (p *place) removeExport(id string) error {
 // awaitExport waits until QEMU can connect to an export, if that still exists.
 func (p *place) awaitExport(ctx context.Context, id string) error {
 	var x *export
-	if p.locked(func() { x = p.exports[id] }); x == nil {
+	p.locked(func() { x = p.exports[id] })
+	if x == nil {
 		return nil
 	}
 	select {

@@ -282,7 +282,8 @@ func (p *place) start(ctx context.Context, h *machine.Hypervisor) error {
 	if err == nil {
 		err = p.awaitExport(ctx, p.exportID(j))
 	}
-	if j.Boot.Started = time.Now().UTC(); err == nil {
+	j.Boot.Started = time.Now().UTC()
+	if err == nil {
 		err = startUnlessActive(m)
 	}
 	if err == nil {

@@ -204,7 +204,8 @@ func (r *Restorer) inspectHost(ctx context.Context) {
 			host, err = machine.Inspect(h, pools...)
 			return err
 		})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			host = machine.Host{Error: shorten(err)}
 		}
 		r.mu.Lock()

@@ -208,7 +208,8 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 	defer cancel()
 	progress := &meter.Progress{Started: time.Now()}
 	p.locked(func() {
-		if p.progress, p.cancel = progress, cancel; !j.isFor(p.want) {
+		p.progress, p.cancel = progress, cancel
+		if !j.isFor(p.want) {
 			cancel()
 		}
 	})

@@ -33,7 +33,8 @@ func TestInstallation(t *testing.T) {
 			t.Errorf("found %+v with %+v", s, s.Task)
 		}
 		r.must(os.RemoveAll(s.Task.Former))
-		if r.pass(inspectEvery); r.Status()[0].Former != nil {
+		r.pass(inspectEvery)
+		if r.Status()[0].Former != nil {
 			t.Error("deleted data is still listed")
 		}
 	})
@@ -72,7 +73,8 @@ func TestRebootAtEachPoint(t *testing.T) {
 	t.Parallel()
 	afterEachCrash(t, func(r *rig, _ bool) {
 		want := replaced
-		if r.running = true; !strings.Contains(r.data(), "data=") {
+		r.running = true
+		if !strings.Contains(r.data(), "data=") {
 			r.write("data", "empty")
 			want += " data.before-a.2=empty"
 		}
@@ -94,7 +96,8 @@ func TestRunEndsAfterACrashAtEachPoint(t *testing.T) {
 			r.expect(Installed, replaced) // before the tasks are known
 		}
 		r.set(task("a", false)) // the record of the run may be outdated
-		if r.set(); !vacated {
+		r.set()
+		if !vacated {
 			r.expect("", "data=old")
 		}
 		if !r.running {
@@ -195,7 +198,8 @@ func TestPreparation(t *testing.T) {
 
 		r.cfg.Datasets = nil
 		r.start()
-		if r.set(task("b", true)); r.data() != "data=old" {
+		r.set(task("b", true))
+		if r.data() != "data=old" {
 			t.Errorf("found %s after the place has left the configuration", r.data())
 		}
 	})

@@ -70,7 +70,8 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 	do := func(event string, f func() error) error {
 		operating.Lock()
 		defer operating.Unlock()
-		if r.left--; r.left == -1 {
+		r.left--
+		if r.left == -1 {
 			crash()
 		}
 		if alive.Err() != nil {

@@ -32,7 +32,8 @@ func (p *place) inTurn(ctx context.Context, restore func(context.Context) error)
 		}
 		p.locked(func() { p.turn = nil; p.r.admit() })
 		yielded := errors.Is(context.Cause(attempt), errYields)
-		if stop(nil); err == nil || !yielded {
+		stop(nil)
+		if err == nil || !yielded {
 			return err
 		}
 	}

@@ -142,7 +142,8 @@ func (l *Listener) leave(c *Conn, next stage) {
 	q := &l.stages[from]
 	q.conns = slices.DeleteFunc(q.conns, func(other *Conn) bool { return other == c })
 	for _, name := range []string{c.client, c.network} {
-		if q.byClient[name]--; q.byClient[name] == 0 {
+		q.byClient[name]--
+		if q.byClient[name] == 0 {
 			delete(q.byClient, name)
 		}
 	}

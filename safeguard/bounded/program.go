@@ -61,7 +61,8 @@ func (p Program) Run(ctx context.Context) (output string, err error) {
 			return
 		}
 		last = line
-		if supervise.Progressed(ctx); p.Printed != nil {
+		supervise.Progressed(ctx)
+		if p.Printed != nil {
 			p.Printed(line)
 		}
 	}}
@@ -128,7 +129,8 @@ var _ io.Writer = (*excerpt)(nil)
 func (x *excerpt) Write(p []byte) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.text = append(x.text, p...); x.written != nil {
+	x.text = append(x.text, p...)
+	if x.written != nil {
 		x.written(p)
 	}
 	if excess := len(x.text) - maxOutput; excess > 0 {

@@ -131,7 +131,8 @@ func openEntry(folder int, name string) (int, error) {
 
 // follow returns the target of a link, unless the link is refused.
 func (w *walk) follow(link place, owner uint32) (place, error) {
-	if w.links++; w.links > mostLinks {
+	w.links++
+	if w.links > mostLinks {
 		return place{}, unix.ELOOP
 	}
 	text := make([]byte, unix.PathMax)

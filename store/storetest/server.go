@@ -179,7 +179,8 @@ func (s *Server) Refusing(t testing.TB, refuse func(*http.Request) (status int, 
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
-		if w.WriteHeader(status); code != "" {
+		w.WriteHeader(status)
+		if code != "" {
 			_, _ = io.WriteString(w, "<Error><Code>"+code+"</Code><Message>refused by the proxy</Message></Error>")
 		}
 	}))

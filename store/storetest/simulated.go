@@ -58,7 +58,8 @@ func (b *SimulatedBucket) Expire() (rest Inventory) {
 				kept = append(kept, v)
 			}
 		}
-		if b.versions[key] = kept; len(kept) == 1 && kept[0].marker {
+		b.versions[key] = kept
+		if len(kept) == 1 && kept[0].marker {
 			delete(b.versions, key)
 			return true
 		}

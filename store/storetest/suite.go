@@ -77,7 +77,8 @@ func Upload(t testing.TB, s store.Store, key string, data []byte, sizes ...int) 
 	offset := 0
 	for i, size := range sizes {
 		p := store.Part{Number: i + 1, Offset: int64(offset), Size: int64(size)}
-		if parts[i], err = s.PutPart(t.Context(), u, p, bytes.NewReader(data[offset:offset+size])); err != nil {
+		parts[i], err = s.PutPart(t.Context(), u, p, bytes.NewReader(data[offset:offset+size]))
+		if err != nil {
 			t.Fatal(err)
 		}
 		offset += size
@@ -153,7 +154,8 @@ func testList(t *testing.T, s store.Store) {
 			c.want = slices.DeleteFunc(slices.Clone(want), func(key string) bool {
 				return !strings.HasPrefix(key, c.prefix) || byFolders(key, c.after) <= 0
 			})
-			if slices.SortFunc(c.want, byFolders); c.prefix == store.Folder {
+			slices.SortFunc(c.want, byFolders)
+			if c.prefix == store.Folder {
 				c.want = []string{store.Folder + "own"}
 			}
 		}

@@ -258,7 +258,8 @@ func (p *Publisher) carryOut(ctx context.Context, effects map[string]Effects) {
 	}
 	for name, fx := range effects {
 		s := p.sources[name]
-		if serials[name] = fx.Serial; fx.Transfer {
+		serials[name] = fx.Serial
+		if fx.Transfer {
 			p.primary.Offer(s.offered, fx.Serial)
 		} else {
 			p.primary.Refuse(name)

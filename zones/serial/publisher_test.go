@@ -33,7 +33,8 @@ func TestVersionWithOutdatedTextsIsTransferred(t *testing.T) {
 	for value := range maxRecent {
 		change("192.0.2.9", 1+value)
 		fx := Effects{Serial: 6}
-		if s.selectOffer(&fx); !fx.Transfer || fx.Serial != 7 || s.offered != written {
+		s.selectOffer(&fx)
+		if !fx.Transfer || fx.Serial != 7 || s.offered != written {
 			t.Fatalf("after %d updates: %+v", 1+value, fx)
 		}
 	}
@@ -43,19 +44,22 @@ func TestVersionWithOutdatedTextsIsTransferred(t *testing.T) {
 	next := s.content
 	for value := range 2 * maxRecent {
 		change("192.0.2.9", -1-value)
-		if s.selectOffer(&Effects{}); s.offered != written {
+		s.selectOffer(&Effects{})
+		if s.offered != written {
 			t.Fatalf("the former version is refused after %d updates", 1+value)
 		}
 	}
 	s.newest = Version{Number: 8, Digest: next.Digest()}
-	if s.selectOffer(&Effects{Write: Version{Number: 9}}); s.offered != next {
+	s.selectOffer(&Effects{Write: Version{Number: 9}})
+	if s.offered != next {
 		t.Error("the next version is refused")
 	}
 
 	// A version with other addresses than the answers must not spread.
 	change("192.0.2.10", 0)
 	var fx Effects
-	if s.selectOffer(&fx); fx.Transfer {
+	s.selectOffer(&fx)
+	if fx.Transfer {
 		t.Error("the former address is transferred")
 	}
 }

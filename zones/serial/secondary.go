@@ -41,7 +41,8 @@ type secondary struct {
 func (z *Zone) SetSecondaries(list []Secondary, now time.Time) {
 	next := make([]*secondary, len(list))
 	for i, s := range list {
-		if next[i] = z.secondary(s); next[i] == nil {
+		next[i] = z.secondary(s)
+		if next[i] == nil {
 			next[i] = &secondary{Secondary: s, next: now}
 		}
 	}

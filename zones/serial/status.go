@@ -141,7 +141,8 @@ func Servers(zones []Status) []Server {
 				list = append(list, Server{Zone: z.Zone, SecondaryStatus: s})
 			}
 			server := &list[i]
-			if server.Zones++; s.State == InSync {
+			server.Zones++
+			if s.State == InSync {
 				server.InSync++
 			} else if s.worseThan(server.SecondaryStatus) {
 				server.Zone, server.SecondaryStatus = z.Zone, s

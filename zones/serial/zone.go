@@ -169,7 +169,8 @@ func (z *Zone) propose(fx *Effects, c Cluster, own Content, now time.Time) {
 	}
 	v := Version{Number: z.nextNumber(c, own), Digest: own.Digest, Answers: own.Answers}
 	if !c.Quorum {
-		if v.Bids = z.bids(); !z.overtaken.IsZero() {
+		v.Bids = z.bids()
+		if !z.overtaken.IsZero() {
 			v.Bids--
 		}
 	}

@@ -70,7 +70,8 @@ func (z secondaryZone) apply(t fataler, transfer []dns.RR) {
 		if z[rr.String()] == adding {
 			t.Fatal("adding: ", adding, ", but present: ", adding, ": ", rr)
 		}
-		if z[rr.String()] = true; !adding {
+		z[rr.String()] = true
+		if !adding {
 			delete(z, rr.String())
 		}
 	}

@@ -67,7 +67,8 @@ func (p *Primary) Notify(name string) {
 	}
 	for address, n := range z.notices {
 		announced := n.version != nil && n.version.serial == z.version.serial
-		if n.version = z.version; announced || !n.secondary.accepts(n.secondary.Key) {
+		n.version = z.version
+		if announced || !n.secondary.accepts(n.secondary.Key) {
 			continue
 		}
 		n.attempts = notifyAttempts

@@ -41,10 +41,12 @@ func New(name string) (*Host, error) {
 			return fmt.Errorf("make a network namespace: %w", err)
 		}
 		var err error
-		if h.ns, err = netns.Get(); err != nil {
+		h.ns, err = netns.Get()
+		if err != nil {
 			return err
 		}
-		if h.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+		h.links, err = netlink.NewHandle(unix.NETLINK_ROUTE)
+		if err != nil {
 			return err
 		}
 		lo, err := h.links.LinkByName("lo")

@@ -78,7 +78,8 @@ func (n *Node) startDisk() error {
 		return nil
 	}
 	var err error
-	if n.disk, err = n.lab.startPart(n.host, partDisk, n.ownDataDir(), strconv.FormatInt(size, 10)); err != nil {
+	n.disk, err = n.lab.startPart(n.host, partDisk, n.ownDataDir(), strconv.FormatInt(size, 10))
+	if err != nil {
 		return err
 	}
 	n.mounts, err = os.Open(fmt.Sprintf("/proc/%d/ns/mnt", n.disk.PID))

@@ -245,7 +245,8 @@ func (l *Lab) startEmulator() {
 	l.wan, err = wan.Dial(config.Socket)
 	l.must(err)
 	l.topology.Mode, err = l.wan.Mode()
-	if l.must(err); l.topology.Mode != config.Mode {
+	l.must(err)
+	if l.topology.Mode != config.Mode {
 		l.t.Logf("lab: this host denies real-time scheduling: the emulator uses its %s mode instead of %s, delays are less exact", l.topology.Mode, config.Mode)
 	}
 }

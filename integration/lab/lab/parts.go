@@ -103,7 +103,8 @@ func (l *Lab) startPart(h *host.Host, name string, args ...string) (*part, error
 	}
 	p := &part{log: log}
 	var out io.ReadCloser
-	if p.in, err = cmd.StdinPipe(); err == nil {
+	p.in, err = cmd.StdinPipe()
+	if err == nil {
 		out, err = cmd.StdoutPipe()
 	}
 	if err == nil {

@@ -60,7 +60,8 @@ func (t Topology) paths(usable func(link string) bool) map[[2]string]string {
 					if _, known := first[next]; known || site != at || !usable(l.Name) {
 						continue
 					}
-					if first[next] = first[at]; at == from.Name {
+					first[next] = first[at]
+					if at == from.Name {
 						first[next] = l.Name
 					}
 					all[[2]string{from.Name, next}] = first[next]

@@ -87,7 +87,8 @@ func newEmulator(c Config) (e *emulator, err error) {
 			return nil, fmt.Errorf("wire %s: %w", w.Name, err)
 		}
 	}
-	if e.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+	e.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	if err != nil {
 		return nil, os.NewSyscallError("eventfd", err)
 	}
 	e.polls = append(e.polls, unix.PollFd{Fd: int32(e.wake), Events: unix.POLLIN})

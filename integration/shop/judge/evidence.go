@@ -123,7 +123,8 @@ func (v *verdict) judgeAnswers(r plan.Run, s plan.StepRecord) {
 			continue
 		}
 		v.applied[EvidenceDNS]++
-		if answers[w.Node] = w.Answer; w.Answer == m[3] {
+		answers[w.Node] = w.Answer
+		if w.Answer == m[3] {
 			continue
 		}
 		if wrong++; wrong > all-right {

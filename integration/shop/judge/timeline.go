@@ -82,7 +82,8 @@ func (r *Record) statusLines(add func(at time.Time, source, text string)) {
 		}
 		shown := map[string]bool{}
 		for _, p := range w.Summary.Problems {
-			if shown[p.Cause] = true; len(shownBy[p.Cause]) == 0 {
+			shown[p.Cause] = true
+			if len(shownBy[p.Cause]) == 0 {
 				add(w.At, w.Node, fmt.Sprintf("+ %s: %s → %s", p.Cause, p.Headline(), p.CommandText()))
 			}
 			if !slices.Contains(shownBy[p.Cause], w.Node) {
@@ -91,7 +92,8 @@ func (r *Record) statusLines(add func(at time.Time, source, text string)) {
 		}
 		for key, nodes := range shownBy {
 			if i := slices.Index(nodes, w.Node); i >= 0 && !shown[key] {
-				if shownBy[key] = slices.Delete(nodes, i, i+1); len(nodes) == 1 {
+				shownBy[key] = slices.Delete(nodes, i, i+1)
+				if len(nodes) == 1 {
 					add(w.At, w.Node, "- "+key)
 				}
 			}
