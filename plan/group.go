@@ -38,7 +38,8 @@ func (c Config) Members(group string) (list []Plan) {
 	var add func(name string)
 	add = func(name string) {
 		p := c.find(name)
-		if p == nil || p.Group != group || group == "" || seen[name] {
+		member := p != nil && group != "" && p.Group == group
+		if !member || seen[name] {
 			return
 		}
 		seen[name] = true
@@ -57,9 +58,6 @@ func (c Config) Members(group string) (list []Plan) {
 // approvals among these plans. q.At and q.AsOf apply only to plans with recovery points.
 func (c Config) groupRequests(q Request) (list []Request, operators int, err error) {
 	members := c.Members(q.Plan)
-	if len(members) == 0 {
-		return nil, 0, refuse(ErrUnknown, "there is no group %s: see pharos plan list", q.Plan)
-	}
 	restores := slices.ContainsFunc(members, func(p Plan) bool { return len(p.Restorable) > 0 })
 	for _, p := range members {
 		one := q
@@ -75,9 +73,9 @@ func (c Config) groupRequests(q Request) (list []Request, operators int, err err
 	return list, operators, nil
 }
 
-// GroupForecast is the result of the dry run of a group.
+// GroupForecast is the result of the dry run of a group. That of a single run is a group of one.
 type GroupForecast struct {
-	Request            // Plan is the name of the group
+	Request            // in a group of plans, Plan is the name of the group
 	Plans   []Forecast `json:"plans"` // each follows the plans in its key after
 	// Approvals is the highest number that any of the plans needs; 0 if there is no such rule.
 	Approvals int `json:"approvals,omitzero"`
@@ -85,9 +83,22 @@ type GroupForecast struct {
 	Shortages []string `json:"shortages,omitempty"`
 }
 
-// DryRunGroup is FullDryRun for all plans of the group q.Plan.
+// Single returns the forecast of a group of one; nil if it is that of a group of plans.
+func (g GroupForecast) Single() *Forecast {
+	if len(g.Plans) != 1 || g.Plans[0].Plan != g.Plan {
+		return nil
+	}
+	return &g.Plans[0]
+}
+
+// DryRunGroup is FullDryRun for all plans of the group q.Plan, or for the single run of any other request.
 func (r *Runner) DryRunGroup(ctx context.Context, q Request) (GroupForecast, error) {
-	requests, operators, err := r.config().groupRequests(q)
+	cfg := r.config()
+	if len(cfg.Members(q.Plan)) == 0 {
+		f, err := r.FullDryRun(ctx, q)
+		return GroupForecast{Request: f.Request, Plans: []Forecast{f}}, err
+	}
+	requests, operators, err := cfg.groupRequests(q)
 	if err != nil {
 		return GroupForecast{}, err
 	}
@@ -204,8 +215,13 @@ func (q Request) ignoredBy(member Request) []string {
 
 // StartGroup stores a run for each plan of the group q.Plan that is neither at the target nor on its way. They all wait
 // for a confirmation. An obstacle rejects a planned move of all plans. Otherwise, only the run of its plan is stored as rejected.
+// If q names no group, it is Start, and returns a group of one.
 func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	cfg := r.config()
+	if len(cfg.Members(q.Plan)) == 0 {
+		run, err := r.Start(ctx, q)
+		return GroupOf(run), err
+	}
 	requests, operators, err := cfg.groupRequests(q)
 	if err := cmp.Or(err, q.hasReason()); err != nil {
 		return GroupRun{}, err
@@ -256,7 +272,9 @@ func (r records) unconfirmedGroup(q Request) (GroupRun, bool) {
 			c, given := r.newCommand(*run)
 			return run.unconfirmed() && !(given && c.Action == "abort")
 		})
-		if waiting > 0 && len(g.Missing) == 0 && g.invocation() == q.invocation() && g.DataLoss == q.DataLoss && !q.SkipApprovals {
+		waits := waiting > 0 && len(g.Missing) == 0
+		sameCommand := g.invocation() == q.invocation() && g.DataLoss == q.DataLoss && !q.SkipApprovals
+		if waits && sameCommand {
 			return g, true
 		}
 	}
@@ -268,7 +286,9 @@ func (r records) unconfirmedGroup(q Request) (GroupRun, bool) {
 func (r records) underWay(q Request) string {
 	for i := range r.runs {
 		o := &r.runs[i]
-		if (o.State == Running || o.State == Paused) && o.passed(StepCheck) && o.Moved.IsZero() && o.invocation() == q.invocation() {
+		open := o.State == Running || o.State == Paused
+		moving := open && o.passed(StepCheck) && o.Moved.IsZero()
+		if moving && o.invocation() == q.invocation() {
 			return o.ID
 		}
 	}

@@ -11,10 +11,11 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// GroupRun has the runs that one command has started for a group. It is not stored: it follows from their records.
+// GroupRun has the runs that an operator follows, confirms and aborts together: those that one command has started for
+// a group, or a single run as a group of one. It is not stored: it follows from their records.
 type GroupRun struct {
 	ID string `json:"id"`
-	// Request is that of the group, whose name is in Plan.
+	// Request is that of the single run, or that of the group, whose name is in Plan.
 	Request
 	Author  string    `json:"author"`
 	State   State     `json:"state"`
@@ -45,16 +46,29 @@ func GroupRuns(runs []Run) (list []GroupRun) {
 	return list
 }
 
-// FindGroupRun returns the run of a group with this ID, or the last run of a group with this name.
+// FindGroupRun returns the run of a group with this ID, or the last run of a group with this name. For the ID of any
+// other run, also of one in a group, it returns a group of one.
 func FindGroupRun(runs []Run, name string) (GroupRun, bool) {
-	all := GroupRuns(runs)
-	for _, g := range slices.Backward(all) {
-		if g.ID == name || g.Plan == name {
+	for _, g := range slices.Backward(append(words.Each(runs, GroupOf), GroupRuns(runs)...)) {
+		if g.ID == name || g.Single() == nil && g.Plan == name {
 			g.Settled = g.settled(runs)
 			return g, true
 		}
 	}
 	return GroupRun{}, false
+}
+
+// GroupOf returns a run as a group of one.
+func GroupOf(r Run) GroupRun {
+	return GroupRun{ID: r.ID, Request: r.Request, Author: r.Author, State: r.State, Started: r.Started, Ended: r.Ended, Runs: []Run{r}}
+}
+
+// Single returns the run of a group of one; nil if the runs are those of a group of plans.
+func (g GroupRun) Single() *Run {
+	if len(g.Runs) != 1 || g.Runs[0].ID != g.ID {
+		return nil
+	}
+	return &g.Runs[0]
 }
 
 // complete derives the other fields from Runs.
@@ -127,9 +141,16 @@ func (g GroupRun) settled(all []Run) bool {
 		settled[r.ID] = false // records with a cycle must not hang the caller
 		blocked := slices.ContainsFunc(r.Awaits, func(name string) bool {
 			o, _ := r.predecessor(name, all)
-			return o != nil && !o.verified() && (o.State == Paused || !(r.Planned() && o.State.Final()) && is(o))
+			if o == nil || o.verified() {
+				return false
+			}
+			rollsBack := r.Planned() && o.State.Final()
+			return o.State == Paused || !rollsBack && is(o)
 		})
-		settled[r.ID] = r.State.Final() || r.State == Paused || r.AwaitsReturn() || r.stuck(time.Now()) || blocked
+		rests := r.State.Final() || r.State == Paused || r.AwaitsReturn()
+		// One such run must not hold back the result of a whole group. A single run is followed further.
+		heldUp := g.Single() == nil && (blocked || r.stuck(time.Now()))
+		settled[r.ID] = rests || heldUp
 		return settled[r.ID]
 	}
 	return g.Count(is) == len(g.Runs)
@@ -142,7 +163,8 @@ func (g GroupRun) WaitsInVain(r Run) bool {
 
 // unconfirmed reports whether a run of a group has not ended, and no operator has confirmed its start.
 func (r *Run) unconfirmed() bool {
-	return r.Group != nil && (r.State == Running || r.State == Requested) && r.Accepted().Group == ""
+	open := r.State == Running || r.State == Requested
+	return r.Group != nil && open && r.Accepted().Group == ""
 }
 
 // Checking returns the plans whose first question is still to come. The question of the group is complete without them.
@@ -206,6 +228,9 @@ func (g GroupRun) Consequences() (list []string) {
 	if len(asked) == 0 {
 		return nil
 	}
+	if r := g.Single(); r != nil {
+		return r.Question.Consequences()
+	}
 	var obstacles Sentences
 	var starting []string
 	for _, r := range g.Runs {
@@ -227,31 +252,66 @@ func (g GroupRun) Consequences() (list []string) {
 	return append(list, asked.Consequences()...)
 }
 
+// QuestionLines returns the whole question as operators read it, with the state of its approvals.
+func (g GroupRun) QuestionLines() []string {
+	return append(QuestionLines(g.Consequences(), g.Questions().Statements()), g.Prompt()...)
+}
+
+// Prompt returns the sentences that follow the question. The obstacles of a group are among its consequences.
+func (g GroupRun) Prompt() (lines []string) {
+	if r := g.Single(); r != nil && r.State == Requested && r.Problem != "" {
+		lines = append(lines, "Obstacle: "+words.Briefs(r.Messages()))
+	}
+	if text := g.LeastApproved().ApprovalText(); text != "" {
+		lines = append(lines, text+".")
+	}
+	return lines
+}
+
+// Objects names the data or the services of a single run, or counts the plans of a group.
+func (g GroupRun) Objects() string {
+	if r := g.Single(); r != nil {
+		return r.Objects()
+	}
+	return words.Count(g.Size(), "plan")
+}
+
 func (g GroupRun) requestText() string {
 	return fmt.Sprintf("%s has requested: %s.", g.Author, g.command())
 }
 
 // LeastApproved returns the run that lacks the most approvals, or the first run.
-func (g GroupRun) LeastApproved() Run {
-	return slices.MaxFunc(g.Runs, func(a, b Run) int { return a.MissingApprovals() - b.MissingApprovals() })
+func (g GroupRun) LeastApproved() *Run {
+	least := slices.MaxFunc(g.Runs, func(a, b Run) int { return a.MissingApprovals() - b.MissingApprovals() })
+	return &least
 }
 
 // GroupCommand changes all runs of a group that permit it.
 type GroupCommand struct {
-	Action string `json:"action" enum:"resume,abort,confirm"`
+	Action string `json:"action" enum:"resume,skip,abort,confirm" doc:"skip is only for a single run"`
 	Reason string `json:"reason,omitempty" maxLength:"500"`
 	// Questions are those that the operator has seen. Action confirms them, or aborts their runs and those that are not confirmed yet.
 	Questions     Questions `json:"questions,omitempty" doc:"the question of each run that the action answers"`
-	SkipApprovals bool      `json:"skip_approvals,omitzero" doc:"confirm alone in a group with approvals; needs the role admin"`
+	SkipApprovals bool      `json:"skip_approvals,omitzero" doc:"confirm alone in a plan with approvals; needs the role admin"`
 }
 
 // Commands returns a command for each run that c concerns, without its author. A confirmation is refused as a whole if any
-// run asks for more by now.
+// run asks for more by now. Its errors wrap ErrConflict.
 func (g GroupRun) Commands(c GroupCommand) (list []Command, err error) {
+	if g.Single() == nil && c.Action == "skip" {
+		return nil, refuse(ErrConflict, "a skip needs the run of one plan: see pharos plan status %s", g.ID)
+	}
 	for _, r := range g.Runs {
 		one := Command{Run: r.ID, Action: c.Action, Reason: c.Reason}
-		if i := slices.IndexFunc(c.Questions, func(q PlanQuestion) bool { return q.Run == r.ID }); i >= 0 && r.Question != nil {
-			one.Question, one.SkipApprovals = &c.Questions[i].Question, c.SkipApprovals && r.Question.Terms != nil
+		if i := slices.IndexFunc(c.Questions, func(q PlanQuestion) bool { return q.Run == r.ID }); i >= 0 {
+			one.Question = &c.Questions[i].Question
+			one.SkipApprovals = c.SkipApprovals && one.Question.Terms != nil
+		}
+		if g.Single() != nil { // Runner.Command decides: it also continues a run that is not paused, if its owner is lost
+			return []Command{one}, nil
+		}
+		if r.Question == nil { // another operator has answered it
+			one.Question, one.SkipApprovals = nil, false
 		}
 		refused := r.Permits(one)
 		switch {
@@ -263,10 +323,22 @@ func (g GroupRun) Commands(c GroupCommand) (list []Command, err error) {
 			list = append(list, one)
 		}
 	}
-	if len(list) == 0 {
+	switch {
+	case g.State.Final():
+		return nil, refuse(ErrConflict, "run %s has ended: %s", g.ID, g.State)
+	case len(list) == 0:
 		return nil, refuse(ErrConflict, "no run of %s permits the command %s: see pharos plan status %[1]s", g.ID, c.Action)
 	}
 	return list, nil
+}
+
+// Permits returns an error if an action without a question has no effect on any of the runs.
+func (g GroupRun) Permits(action string) error {
+	commands, err := g.Commands(GroupCommand{Action: action})
+	if err != nil || g.Single() == nil {
+		return err
+	}
+	return g.Single().Permits(commands[0])
 }
 
 // alarm returns one alarm for the runs that wait for the confirmation of their group, and whether there are any.

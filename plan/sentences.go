@@ -119,17 +119,6 @@ func OutageText(d time.Duration) string {
 	return words.Duration(d)
 }
 
-// Prompt returns the lines that follow the question of a run: its obstacle, and its approvals.
-func (r *Run) Prompt() (lines []string) {
-	if r.State == Requested && r.Problem != "" {
-		lines = append(lines, "Obstacle: "+words.Briefs(r.Messages()))
-	}
-	if text := r.ApprovalText(); text != "" {
-		lines = append(lines, text+".")
-	}
-	return lines
-}
-
 // AbortCaution returns the sentences that an operator must confirm before an abort; nil if that is
 // a rollback.
 func (r *Run) AbortCaution() []string {

@@ -118,7 +118,7 @@ func runIDs(all api.Plans) []string {
 
 func openRunIDs(all api.Plans) []string {
 	all.Drills = nil
-	all.Runs = slices.DeleteFunc(all.Runs, func(r plan.Run) bool { return r.State.Final() })
+	all.Runs = slices.DeleteFunc(slices.Clone(all.Runs), func(r plan.Run) bool { return r.State.Final() })
 	return runIDs(all)
 }
 

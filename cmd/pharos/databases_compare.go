@@ -93,16 +93,19 @@ func (a *app) compareReplicas(ctx context.Context, d database.Config, sites []po
 	return printedError{code}
 }
 
-// completeDryRun repeats a dry run until the node has compared the databases. The node delays each answer until then.
-func (a *app) completeDryRun(ctx context.Context, c *api.Client, q plan.Request) (plan.Forecast, error) {
-	for bar := a.progressBar(); ; {
-		f, err := c.DryRunPlan(ctx, q)
+// awaitComparison repeats the dry run of one plan until the node has compared the databases. The node delays each
+// answer until then.
+func (a *app) awaitComparison(ctx context.Context, c *api.Client, f plan.Forecast) (plan.Forecast, error) {
+	for bar := a.progressBar(); f.Comparing != nil; {
+		bar.drawText(f.Comparing.Share(), f.Comparing.String(), time.Now())
+		g, err := c.DryRunPlan(ctx, f.Request)
 		bar.end()
-		if err != nil || f.Comparing == nil {
+		if err != nil {
 			return f, err
 		}
-		bar.drawText(f.Comparing.Share(), f.Comparing.String(), time.Now())
+		f = g.Plans[0]
 	}
+	return f, nil
 }
 
 func (p *page) comparison(c database.Comparison) {

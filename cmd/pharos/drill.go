@@ -59,14 +59,7 @@ slower than the RTO goal.`,
 				if err != nil {
 					return mayBeApplied(err)
 				}
-				followed := a.followDrill(ctx, c, run.ID, false)
-				if q.AsOf.IsZero() {
-					return followed
-				}
-				if run, err := findRun(ctx, c, run.ID); err == nil && run.Drill.AsOf.IsZero() {
-					return fmt.Errorf("%s has ignored --as-of, and read the current versions: upgrade Pharos on that node", run.Owner)
-				}
-				return followed
+				return a.followDrill(ctx, c, run.ID, false)
 			})
 		},
 	}
@@ -111,11 +104,13 @@ func (a *app) followDrill(ctx context.Context, c *api.Client, id string, ending 
 	}
 }
 
-func (a *app) abortDrill(ctx context.Context, c *api.Client, abort plan.Command) error {
-	if err := c.CommandPlan(ctx, abort); err != nil {
-		return err
+// findRun returns the record of a single run or a drill.
+func findRun(ctx context.Context, c *api.Client, id string) (plan.Run, error) {
+	g, err := c.Run(ctx, id)
+	if run := g.Single(); run != nil {
+		return *run, nil
 	}
-	return a.followDrill(ctx, c, abort.Run, true)
+	return plan.Run{}, cmp.Or(err, fmt.Errorf("%s is a group, expected a drill: see 'pharos plan list'", id))
 }
 
 // endDrill prints the result of a drill, and returns its exit code as an error.

@@ -38,47 +38,6 @@ func (p *page) groupForecast(g plan.GroupForecast) {
 	p.linef("%s Nothing was changed. For the steps of one plan: pharos %s %s --dry-run", p.paint(bold, "Dry run."), g.Kind, g.Plans[0].Plan)
 }
 
-// groupLines prints the steps of the runs of a group, each once.
-type groupLines struct {
-	*page
-	shown map[shownStep]bool
-}
-
-type shownStep struct {
-	run   string
-	step  plan.Step
-	ended int64 // 0 for a step that waits
-}
-
-func newGroupLines(p *page) *groupLines { return &groupLines{p, map[shownStep]bool{}} }
-
-// update prints the steps that have ended since the last call in that order, and those that have begun to wait.
-func (l *groupLines) update(g plan.GroupRun, now time.Time) {
-	type line struct {
-		plan string
-		plan.StepRecord
-	}
-	var lines []line
-	width := 0
-	for _, r := range g.Runs {
-		width = max(width, len(r.Plan))
-		for _, s := range r.Steps {
-			key := shownStep{r.ID, s.Step, s.Ended.UnixNano()}
-			if s.Result == "" {
-				key.ended = 0
-			}
-			waits := s.Step == r.Step && r.Waiting(now) != nil && len(r.Awaits) == 0 || r.State == plan.Paused
-			if !l.shown[key] && (s.Result != "" || waits) {
-				l.shown[key], lines = true, append(lines, line{r.Plan, s})
-			}
-		}
-	}
-	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Or(a.Ended, now).Compare(cmp.Or(b.Ended, now)) })
-	for _, one := range lines {
-		l.stepOf(fmt.Sprintf("%-*s  ", width, one.plan), one.StepRecord)
-	}
-}
-
 // groupResults prints a line for each run, the losses, and the next step for each run that needs an operator.
 func (p *page) groupResults(g plan.GroupRun) {
 	t := newTable("", "RUN", "STATE", "STEP", "OUTAGE")
@@ -135,12 +94,8 @@ func lossesOf(r plan.Run) (list []string) {
 // group prints the state of the runs of a group, and the commands that change them.
 func (p *page) group(g plan.GroupRun) {
 	p.groupHead(g)
-	if asked := g.Questions(); len(asked) > 0 {
-		least := g.LeastApproved()
-		p.linef("%s", listQuestion(g.Consequences(), asked.Statements()))
-		if text := least.ApprovalText(); text != "" {
-			p.linef("%s.", text)
-		}
+	if len(g.Questions()) > 0 {
+		p.question(g)
 		p.linef("  → pharos plan resume %s  answer the question", g.ID)
 	}
 }

@@ -2,22 +2,18 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
-	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) planCmd() *cobra.Command {
@@ -134,162 +130,37 @@ func (a *app) startRun(ctx context.Context, f runFlags) error {
 		return usagef("a run needs a reason: --reason \"CHG-204: power maintenance\"")
 	}
 	return a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
-		if all, _ := c.Plans(ctx); len(all.Members(f.Plan)) > 0 { // the next request gets the same error
-			return a.startGroup(ctx, c, f)
-		}
 		if f.dryRun {
-			forecast, err := a.completeDryRun(ctx, c, f.Request)
-			if err != nil {
-				return err
-			}
-			if err := a.printResult(forecast, func(p *page) { p.forecast(forecast) }); err != nil || len(forecast.Obstacles) == 0 {
-				return err
-			}
-			return printedError{exitFailed}
+			return a.printDryRun(ctx, c, f.Request)
 		}
-		run, err := c.StartPlan(ctx, f.Request)
+		g, err := c.StartPlan(ctx, f.Request)
 		if err != nil {
 			return mayBeApplied(err)
 		}
-		return a.followRun(ctx, c, run.ID, answering)
+		return a.followRun(ctx, c, g.ID, answering)
 	})
 }
 
-// usualWait is the time that a step of a healthy run may take, such as for the sessions at a lost site to expire. Until
-// then, the offer to abort would suggest a fault.
-const usualWait = 25 * time.Second
-
-// reviewTimeout is enough for the takeover of a requested run, and its dry run.
-const reviewTimeout = time.Minute
-
-// attendance is true if a command answers the questions of a run.
-type attendance bool
-
-const (
-	answering attendance = true
-	watching  attendance = false // it ends at a question, because its Ctrl-C must not abort the run of another operator
-)
-
-// followRun prints the steps of a run as they end, and asks for confirmations.
-func (a *app) followRun(ctx context.Context, c *api.Client, id string, role attendance) error {
-	p := a.page()
-	var shown []plan.StepRecord
-	var waiting, offered plan.Run // at the last wait that was shown, and at the last with options
-	var printed time.Time         // of that wait
-	var evidence string           // of that wait too
-	attended := time.Now()        // the run has last waited for anything but its owner
-	answers := bufio.NewReader(os.Stdin)
-	var unconfirmed bool // at the last reading
-	for {
-		run, err := findRun(ctx, c, id)
-		if ctx.Err() != nil && role == answering && unconfirmed {
-			return a.decline(ctx, c, id, nil)
+// printDryRun prints the dry run of a request, and returns its exit code as an error.
+func (a *app) printDryRun(ctx context.Context, c *api.Client, q plan.Request) error {
+	g, err := c.DryRunPlan(ctx, q)
+	for i, f := range g.Plans {
+		if err == nil && f.LeftOut == "" {
+			g.Plans[i], err = a.awaitComparison(ctx, c, f)
 		}
-		if ctx.Err() != nil {
-			a.errPage().linef("\nThe run continues. To follow it: pharos plan status %s --watch", id)
-			return ctx.Err()
-		}
-		if err != nil {
-			return err
-		}
-		unconfirmed = unanswered(run)
-		if a.output != "json" {
-			shown = p.newSteps(run, shown)
-			s := run.Waiting(time.Now())
-			advanced := s != nil && s.Evidence != evidence && time.Since(printed) > usualWait
-			if s != nil && (waiting.Step != s.Step || waiting.State != run.State || advanced) {
-				waiting, printed, evidence = run, time.Now(), s.Evidence
-				p.step(*s)
-			}
-			unusual := s != nil && (run.State != plan.Running || time.Since(s.Started) > usualWait)
-			if unusual && (offered.Step != s.Step || offered.State != run.State) {
-				offered = run
-				p.options(run)
-			}
-		}
-		if !run.AwaitsOwner() {
-			attended = time.Now()
-		}
-		switch {
-		case run.AwaitsOwner() && time.Since(attended) > reviewTimeout:
-			return fmt.Errorf("node %s does not continue run %s: see pharos status, or run pharos plan resume %[2]s there", run.Owner, id)
-		case run.AwaitsOwner():
-		case run.Question != nil && role == watching:
-			a.errPage().linef("%s", questionText(*run.Question))
-			return stillWaits(id)
-		case run.Question != nil:
-			p.asked = run.Question.Consequences()
-			if err := a.confirm(ctx, c, run, answers); errors.Is(err, errNoAnswer) {
-				return a.decline(ctx, c, id, run.Question)
-			} else if err != nil {
-				return err
-			}
-			attended = time.Now()
-		case run.State == plan.Paused:
-			if a.output == "json" {
-				return errors.Join(a.printJSON(run), printedError{exitFailed})
-			}
-			p.linef("%s %s is paused in step %s. Repair the cause, then continue:", run.Verb(), id, run.Step)
-			p.options(run)
-			return printedError{exitFailed}
-		case run.State.Final():
-			return a.endRun(run)
-		case run.AwaitsReturn():
-			if run.Planned() && a.output != "json" && plannedLoss(run) != p.loss {
-				p.linef("%s", plannedLoss(run))
-			}
-			return a.endRun(run)
-		}
-		supervise.Sleep(ctx, 200*time.Millisecond)
 	}
-}
-
-func findRun(ctx context.Context, c *api.Client, id string) (plan.Run, error) {
-	all, err := c.Plans(ctx)
 	if err != nil {
-		return plan.Run{}, err
-	}
-	all.Runs = append(all.Runs, all.Drills...)
-	i := slices.IndexFunc(all.Runs, func(r plan.Run) bool { return r.ID == id })
-	if i < 0 {
-		return plan.Run{}, fmt.Errorf("there is no run %s: see 'pharos plan list'", id)
-	}
-	return all.Runs[i], nil
-}
-
-// endRun prints the result of a run and returns its exit code as an error.
-func (a *app) endRun(run plan.Run) error {
-	done := run.State == plan.Done || run.Restored()
-	err := a.printResult(run, func(p *page) {
-		if !done {
-			return
-		}
-		if run.State == plan.Running { // an old site may be down for days
-			p.linef("Copies of the data are still missing: %s. The run continues to make them:", run.Problem)
-			p.linef("  pharos plan status %s", run.ID)
-		} else if run.Problem != "" {
-			p.linef("%s", words.Sentence(run.Problem))
-		}
-		p.linef("%s Report: pharos plan report %s", p.paint(green, "Done."), run.ID)
-	})
-	switch {
-	case err != nil, done:
 		return err
-	case run.State == plan.Partial, run.State == plan.Running:
-		return &partialError{cmp.Or(incompleteSteps(run), run.Problem) + ". Report: pharos plan report " + run.ID}
 	}
-	return fmt.Errorf("%s %s was %s: %s", run.Verb(), run.ID, run.State, run.Problem)
-}
-
-// incompleteSteps describes the steps that were skipped or not completed everywhere.
-func incompleteSteps(run plan.Run) string {
-	var list []string
-	for _, s := range run.Steps {
-		if s.Result != "ok" && s.Result != "" {
-			list = append(list, fmt.Sprintf("%s %s: %s", s.Step, s.Result, s.Evidence))
-		}
+	if f := g.Single(); f != nil {
+		err = show(a, (*page).forecast)(*f, nil)
+	} else {
+		err = show(a, (*page).groupForecast)(g, nil)
 	}
-	return strings.Join(list, "; ")
+	if err != nil || len(g.Obstacles()) == 0 {
+		return err
+	}
+	return printedError{exitFailed}
 }
 
 func (a *app) planListCmd() *cobra.Command {
@@ -311,19 +182,16 @@ func (a *app) planStatusCmd() *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			if g, is := selectGroup(ctx, c, args, lastRun); is && watch {
-				return a.followGroup(ctx, c, g.ID, watching)
-			} else if is {
-				return show(a, (*page).group)(g, nil)
+			g, err := selectRun(ctx, c, args, lastRunID)
+			switch {
+			case err != nil:
+				return err
+			case !watch:
+				return a.printRuns(g, (*page).run, (*page).group)
+			case g.Kind == plan.Drill:
+				return a.followDrill(ctx, c, g.ID, false)
 			}
-			run, err := selectRun(ctx, c, args)
-			if watch && err == nil && run.Drill != nil {
-				return a.followDrill(ctx, c, run.ID, false)
-			}
-			if watch && err == nil {
-				return a.followRun(ctx, c, run.ID, watching)
-			}
-			return show(a, (*page).run)(run, err)
+			return a.followRun(ctx, c, g.ID, watching)
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "follow the run until it ends, pauses or asks")
@@ -340,57 +208,74 @@ entries. 'pharos plan verify' checks it.`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(runIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			if a.output == "html" {
-				return a.printHTMLReport(ctx, c, args)
+			g, err := selectRun(ctx, c, args, lastRunID)
+			switch {
+			case err != nil:
+				return err
+			case a.output == "html":
+				return a.printHTMLReport(ctx, c, g.ID)
 			}
-			if g, is := selectGroup(ctx, c, args, lastRun); is {
-				return show(a, (*page).groupReport)(g, nil)
-			}
-			return show(a, (*page).report)(selectRun(ctx, c, args))
+			return a.printRuns(g, (*page).report, (*page).groupReport)
 		}),
 	}
 }
 
-// selectRun returns the run in the arguments, or the last run.
-func selectRun(ctx context.Context, c *api.Client, args []string) (plan.Run, error) {
-	if len(args) > 0 {
-		return findRun(ctx, c, args[0])
+// printRuns prints a single run or the runs of a group, each with its own page.
+func (a *app) printRuns(g plan.GroupRun, single func(*page, plan.Run), group func(*page, plan.GroupRun)) error {
+	if run := g.Single(); run != nil {
+		return show(a, single)(*run, nil)
 	}
-	all, err := c.Plans(ctx)
-	if last := lastRun(all); last != nil {
-		return *last, nil
-	}
-	return plan.Run{}, cmp.Or(err, errors.New("no plan has been executed yet: see 'pharos plan list'"))
+	return show(a, group)(g, nil)
 }
 
-// lastRun returns the last run or drill, or nil. A real run that has not ended matters more than a drill.
-func lastRun(all api.Plans) (last *plan.Run) {
+// selectRun returns the run in the arguments. Without arguments, it returns the run whose ID defaultID selects.
+func selectRun(ctx context.Context, c *api.Client, args []string, defaultID func(api.Plans) (string, error)) (plan.GroupRun, error) {
+	if len(args) > 0 {
+		return c.Run(ctx, args[0])
+	}
+	all, err := c.Plans(ctx)
+	if err != nil {
+		return plan.GroupRun{}, err
+	}
+	id, err := defaultID(all)
+	if err != nil {
+		return plan.GroupRun{}, err
+	}
+	return all.Run(id)
+}
+
+// lastRunID returns the ID of the last run, group or drill. A real run that has not ended matters more than a drill.
+func lastRunID(all api.Plans) (string, error) {
+	var last *plan.Run
 	if n := len(all.Runs); n > 0 {
 		last = &all.Runs[n-1]
 	}
 	if n := len(all.Drills); n > 0 && (last == nil || last.State.Final() && all.Drills[n-1].Started.After(last.Started)) {
-		return &all.Drills[n-1]
+		return all.Drills[n-1].ID, nil
 	}
-	return last
+	switch {
+	case last == nil:
+		return "", errors.New("no plan has been executed yet: see 'pharos plan list'")
+	case last.Group != nil:
+		return last.Group.ID, nil
+	}
+	return last.ID, nil
 }
 
-// openRun returns the run in the arguments, or the only run that has not ended.
-func openRun(ctx context.Context, c *api.Client, args []string) (plan.Run, error) {
-	if len(args) > 0 {
-		return findRun(ctx, c, args[0])
+// openRunID returns the ID of the only run or group that has not ended.
+func openRunID(all api.Plans) (string, error) {
+	ids := openRunIDs(all)
+	if len(ids) == 0 {
+		return "", errors.New("all runs have ended: see 'pharos plan list'")
 	}
-	all, err := c.Plans(ctx)
-	if err != nil {
-		return plan.Run{}, err
+	first, err := all.Run(ids[0]) // the IDs of groups come first
+	besideFirst := func(r plan.Run) bool {
+		return !r.State.Final() && !slices.ContainsFunc(first.Runs, func(o plan.Run) bool { return o.ID == r.ID })
 	}
-	switch ids := openRunIDs(all); len(ids) {
-	case 0:
-		return plan.Run{}, errors.New("all runs have ended: see 'pharos plan list'")
-	case 1:
-		return findRun(ctx, c, ids[0])
-	default:
-		return plan.Run{}, usagef("several runs have not ended: add %s", strings.Join(ids, " or "))
+	if slices.ContainsFunc(all.Runs, besideFirst) {
+		return "", usagef("several runs have not ended: add %s", strings.Join(ids, " or "))
 	}
+	return first.ID, err
 }
 
 func (a *app) planResumeCmd() *cobra.Command {
@@ -412,28 +297,36 @@ If no node at the new site can continue the run, the node of this command does.`
 			if breakGlass != "" && !a.decidesAlone {
 				return usagef("--break-glass %s: expected approvals", breakGlass)
 			}
-			if g, is := selectGroup(ctx, c, args, onlyOpenGroup); is {
-				return a.resumeGroup(ctx, c, g, skip)
-			}
-			run, err := openRun(ctx, c, args)
+			g, err := selectRun(ctx, c, args, openRunID)
 			if err != nil {
 				return err
 			}
-			if run.Question == nil && run.State != plan.Requested || skip {
-				command := plan.Command{Run: run.ID, Action: "resume"}
-				if skip {
-					command.Action = "skip"
-				}
-				if err := a.command(ctx, c, run, command); err != nil {
-					return err
-				}
+			switch {
+			case skip && g.Single() == nil:
+				return usagef("--skip needs the run of one plan: see pharos plan status %s", g.ID)
+			case skip:
+				_, err = changeRuns(ctx, c, g, plan.GroupCommand{Action: "skip"})
+			case needsResume(g):
+				_, err = changeRuns(ctx, c, g, plan.GroupCommand{Action: "resume"})
 			}
-			return a.followRun(ctx, c, run.ID, answering)
+			if err != nil {
+				return err
+			}
+			return a.followRun(ctx, c, g.ID, answering)
 		}),
 	}
 	cmd.Flags().BoolVar(&skip, "skip", false, "continue although the condition is not met")
 	cmd.Flags().StringVar(&breakGlass, "break-glass", "", breakGlassApprovals)
 	return cmd
+}
+
+// needsResume reports whether plan resume must send a command before it follows runs and answers their questions.
+// The node rejects it with a reason if there is nothing to continue.
+func needsResume(g plan.GroupRun) bool {
+	if run := g.Single(); run != nil { // also if it is not paused: its owner may be lost
+		return run.Question == nil && run.State != plan.Requested
+	}
+	return g.State == plan.Paused || g.State.Final()
 }
 
 func (a *app) planAbortCmd() *cobra.Command {
@@ -450,59 +343,42 @@ asks whether to end the run without the copies that are still missing.`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completePlans(openRunIDs),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			if g, is := selectGroup(ctx, c, args, onlyOpenGroup); is {
-				return a.abortGroup(ctx, c, g, reason)
-			}
-			run, err := openRun(ctx, c, args)
+			g, err := selectRun(ctx, c, args, openRunID)
 			if err != nil {
 				return err
 			}
-			abort := plan.Command{Run: run.ID, Action: "abort", Reason: reason}
-			if run.Drill != nil {
-				return a.abortDrill(ctx, c, abort)
-			}
-			if err := a.confirmAbort(ctx, run, bufio.NewReader(os.Stdin)); err != nil {
-				return err
-			}
-			if err := a.command(ctx, c, run, abort); err != nil {
-				return err
-			}
-			err = a.followRun(ctx, c, run.ID, answering)
-			if run, found := findRun(ctx, c, run.ID); found == nil && run.State == plan.RolledBack {
-				return a.printResult(run, func(p *page) {
-					p.linef("The %s was rolled back: %s did not move.", run.Verb(), run.Objects())
-				})
-			}
-			return err
+			return a.abortRuns(ctx, c, g, plan.GroupCommand{Action: "abort", Reason: reason})
 		}),
 	}
 	cmd.Flags().StringVarP(&reason, "reason", "r", "", "`reason`, shown in the audit")
 	return cmd
 }
 
-// confirmAbort returns an error unless an abort is a rollback, or the operator gives up the copies.
-// A run can reach its last step while the operator pastes the command for a rollback.
-func (a *app) confirmAbort(ctx context.Context, run plan.Run, answers *bufio.Reader) error {
-	if run.AbortCaution() == nil {
-		return nil
-	}
-	a.errPage().lines(run.AbortCaution())
-	if yes, _ := a.ask(ctx, answers, run.ID, false); !yes { // no answer means no
-		return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", run.ID)
-	}
-	return nil
-}
-
-// command sends a command and waits until the owner of the run has read it.
-func (a *app) command(ctx context.Context, c *api.Client, run plan.Run, command plan.Command) error {
-	if err := c.CommandPlan(ctx, command); err != nil {
-		return err
-	}
-	for {
-		now, err := findRun(ctx, c, run.ID)
-		if err != nil || now.Command != run.Command || now.State.Final() {
+// abortRuns rolls back the runs that have not begun their promotion, and follows all.
+func (a *app) abortRuns(ctx context.Context, c *api.Client, g plan.GroupRun, abort plan.GroupCommand) error {
+	if g.Kind == plan.Drill {
+		if _, err := c.CommandRuns(ctx, g.ID, abort); err != nil {
 			return err
 		}
-		supervise.Sleep(ctx, 100*time.Millisecond)
+		return a.followDrill(ctx, c, g.ID, true)
 	}
+	// A run can reach its last step while the operator pastes the command for a rollback.
+	if run := g.Single(); run != nil && run.AbortCaution() != nil {
+		a.errPage().lines(run.AbortCaution())
+		if yes, _ := a.ask(ctx, bufio.NewReader(os.Stdin), g.ID, false); !yes { // no answer means no
+			return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", g.ID)
+		}
+	}
+	if _, err := changeRuns(ctx, c, g, abort); err != nil {
+		return err
+	}
+	followed := a.followRun(ctx, c, g.ID, answering)
+	g, err := c.Run(ctx, g.ID)
+	if undone := g.State == plan.RolledBack || g.State == plan.Rejected; err != nil || !undone {
+		return followed
+	}
+	if a.output != "json" {
+		a.page().linef("The %s was rolled back: %s did not move.", g.Verb(), g.Objects())
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -20,61 +21,85 @@ import (
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
-// confirm shows the question of a run, and sends the answer to it.
-func (a *app) confirm(ctx context.Context, c *api.Client, run plan.Run, answers *bufio.Reader) error {
-	a.errPage().linef("%s", questionText(*run.Question))
-	a.errPage().lines(run.Prompt())
-	yes, err := a.ask(ctx, answers, run.ID, run.Question.Terms != nil)
+// confirm shows the questions of all runs as one, and sends the answer. If the runs need further approvals, it says
+// so and returns an error.
+func (f *follower) confirm(ctx context.Context, g plan.GroupRun) error {
+	f.errPage().question(g)
+	needsApprovals := g.LeastApproved().MissingApprovals() > 0
+	yes, err := f.ask(ctx, f.answers, g.ID, needsApprovals)
 	if err != nil {
 		return err
 	}
-	command := plan.Command{Run: run.ID, Action: "confirm", Question: run.Question, SkipApprovals: a.decidesAlone && run.Question.Terms != nil}
+	command := plan.GroupCommand{Action: "confirm", Questions: g.Questions(), SkipApprovals: f.decidesAlone && needsApprovals}
 	if !yes {
-		command = plan.Command{Run: run.ID, Action: "abort", Question: run.Question, Reason: "not confirmed"}
+		command = refusal(g.Questions())
 	}
-	send := a.command
-	if command.Action == "confirm" && run.Question.Terms != nil {
-		send = a.approve
+	g, err = changeRuns(ctx, f.client, g, command)
+	if isConflict(err) {
+		f.errPage().linef("Not accepted: %v.", err)
+		return nil // a question has changed: the caller asks again
 	}
-	if err = send(ctx, c, run, command); isConflict(err) {
-		return nil // the question has changed: the caller asks again
+	least := g.LeastApproved()
+	awaitsOthers := least.MissingApprovals() > 0 && len(least.Approvals) > 0 // without approvals, the question has changed
+	if err != nil || !yes || !awaitsOthers {
+		return err
 	}
-	return err
+	if f.output == "json" {
+		err = f.printRuns(g, nil, nil)
+	} else {
+		f.page().linef("%s: pharos plan resume %s", least.ApprovalText(), g.ID)
+	}
+	return errors.Join(err, printedError{exitFailed})
+}
+
+// refusal returns the command that answers questions with no.
+func refusal(asked plan.Questions) plan.GroupCommand {
+	return plan.GroupCommand{Action: "abort", Questions: asked, Reason: "not confirmed"}
+}
+
+// question prints the questions of runs as one.
+func (p *page) question(g plan.GroupRun) {
+	p.linef("%s", listQuestion(g.Consequences(), g.Questions().Statements()))
+	p.lines(g.Prompt())
 }
 
 // errNoAnswer is the error of a question that Ctrl-C or the end of the input has ended.
 var errNoAnswer = errors.New("no answer")
 
-// decline answers no after errNoAnswer, and prints the end of the run. shown is the question that
+// decline answers no after errNoAnswer, and prints the end of the runs. shown are the questions that
 // the operator has left, or nil. A run that is still checking gets the answer as soon as it asks
 // its first question.
-func (a *app) decline(ctx context.Context, c *api.Client, id string, shown *plan.Question) error {
+func (a *app) decline(ctx context.Context, c *api.Client, id string, shown plan.Questions) error {
 	ctx, stop := a.afterInterrupt(ctx)
 	defer stop()
-	for {
-		run, err := findRun(ctx, c, id)
+	keepsWaiting := func(r plan.Run) bool { // a no would discard approvals, and can't end a rollback
+		return r.Question != nil && (len(r.Approvals) > 0 || r.State == plan.RollingBack)
+	}
+	for ; ; supervise.Sleep(ctx, 100*time.Millisecond) {
+		g, err := c.Run(ctx, id)
 		if err != nil {
 			return mayStillWait(id, err)
 		}
-		abort := plan.Command{Run: id, Action: "abort", Question: shown, Reason: "not confirmed"}
-		if unanswered(run) { // its first question can change with each check
-			abort.Question = run.Question
+		asked, first := shown, unanswered(g)
+		if first { // the first question can change with each check
+			asked = g.Questions()
 		}
 		switch {
-		case abort.Question == nil && unanswered(run):
-			supervise.Sleep(ctx, 100*time.Millisecond)
+		case len(asked) == 0 && first:
 			continue
-		case abort.Question == nil, run.Question == nil: // another operator has answered
-			return a.leaveRun(run)
-		case len(run.Approvals) > 0, run.State == plan.RollingBack: // a no would discard approvals, and can't end a rollback
+		case g.Settled && len(g.Questions()) == 0:
+			return a.endRuns(g)
+		case len(asked) == 0, len(g.Questions()) == 0: // another operator has answered
+			return fmt.Errorf("run %s needs no answer by now. To follow it: pharos plan status %[1]s --watch", id)
+		case slices.ContainsFunc(g.Runs, keepsWaiting):
 			return stillWaits(id)
 		}
-		switch err := a.command(ctx, c, run, abort); {
-		case err == nil:
+		switch g, err = changeRuns(ctx, c, g, refusal(asked)); {
+		case err == nil && !unanswered(g): // otherwise, further runs are yet to ask
 			return a.followRun(ctx, c, id, watching)
-		case !isConflict(err):
+		case err != nil && !isConflict(err):
 			return mayStillWait(id, err)
-		case !unanswered(run): // the run asks another question by now
+		case err != nil && !first: // the run asks another question by now
 			return stillWaits(id)
 		}
 	}
@@ -89,28 +114,18 @@ func (a *app) afterInterrupt(ctx context.Context) (context.Context, context.Canc
 	return ctx, func() { stop(); cancel() }
 }
 
-// leaveRun returns the result of a run that has ended, or the error of a command that no longer
-// follows it.
-func (a *app) leaveRun(run plan.Run) error {
-	if run.State.Final() {
-		return a.endRun(run)
-	}
-	return runContinues(run.ID)
-}
-
-func runContinues(id string) error {
-	return fmt.Errorf("run %s needs no answer by now. To follow it: pharos plan status %[1]s --watch", id)
-}
-
 func mayStillWait(id string, err error) error {
 	return fmt.Errorf("not confirmed, but run %s may still wait: %w. To end it: pharos plan abort %[1]s", id, err)
 }
 
-// unanswered reports whether a run needs a first confirmation, and has neither that nor an
-// approval.
-func unanswered(r plan.Run) bool {
-	asks := r.State == plan.Requested || r.State == plan.Running && r.Step == plan.StepCheck && !r.Planned()
-	return asks && len(r.Confirmed)+len(r.Approvals) == 0
+// unanswered reports whether runs need their first confirmation, and none has got that or an approval.
+func unanswered(g plan.GroupRun) bool {
+	asks := func(r *plan.Run) bool {
+		checksLoss := r.State == plan.Running && r.Step == plan.StepCheck && !r.Planned()
+		return r.State == plan.Requested || checksLoss
+	}
+	answered := func(r *plan.Run) bool { return len(r.Confirmed)+len(r.Approvals) > 0 }
+	return g.Count(asks) > 0 && g.Count(answered) == 0
 }
 
 func stillWaits(id string) error {
@@ -141,19 +156,6 @@ func (a *app) ask(ctx context.Context, answers *bufio.Reader, id string, strict 
 		return false, fmt.Errorf("found %q, expected yes or no. The run still waits: pharos plan resume %s", answer, id)
 	}
 	return answer == "yes", nil
-}
-
-// approve sends an approval. If the run needs more, it says so and returns an error.
-func (a *app) approve(ctx context.Context, c *api.Client, run plan.Run, command plan.Command) error {
-	if err := c.CommandPlan(ctx, command); err != nil {
-		return err
-	}
-	run, err := findRun(ctx, c, run.ID)
-	if err != nil || run.MissingApprovals() == 0 || len(run.Approvals) == 0 { // without approvals, the question has changed
-		return err
-	}
-	err = a.printResult(run, func(p *page) { p.linef("%s: pharos plan resume %s", run.ApprovalText(), run.ID) })
-	return errors.Join(err, printedError{exitFailed})
 }
 
 // readLine returns the next line, or an error if ctx ends first, as after Ctrl-C.

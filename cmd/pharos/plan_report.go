@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,17 +19,9 @@ import (
 const printsHTML = "html"
 
 // printHTMLReport prints the page of a run.
-func (a *app) printHTMLReport(ctx context.Context, c *api.Client, args []string) error {
-	run, err := selectRun(ctx, c, args)
-	if g, is := selectGroup(ctx, c, args, lastRun); is {
-		run.ID = g.ID
-	} else if err != nil {
-		return err
-	}
-	evidence, err := c.RunEvidence(ctx, run.ID)
-	if refused, is := errors.AsType[*api.Error](err); is && refused.Status == http.StatusNotFound {
-		return fmt.Errorf("the node has no signed entries for %s: restart it if it still runs release 0.1.0", run.ID)
-	} else if err != nil {
+func (a *app) printHTMLReport(ctx context.Context, c *api.Client, id string) error {
+	evidence, err := c.RunEvidence(ctx, id)
+	if err != nil {
 		return err
 	}
 	page, err := report.Render(evidence.Evidence)

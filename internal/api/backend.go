@@ -11,7 +11,6 @@ type Backend interface {
 	EventBackend
 	ReplicationBackend
 	PlanBackend
-	GroupBackend
 	ReportBackend
 	DrillBackend
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,18 +10,18 @@ import (
 )
 
 func (b *recorded) Plans(context.Context) (Plans, error) {
-	return Plans{Plans: []plan.Overview{{Name: "to-remote"}}}, b.note("plans")
+	return Plans{Plans: []plan.Overview{{Name: "to-remote"}}, Runs: []plan.Run{{ID: "to-remote-1", State: plan.Running}}}, b.note("plans")
 }
 
-func (b *recorded) DryRunPlan(ctx context.Context, r plan.Request) (plan.Forecast, error) {
+func (b *recorded) DryRunPlan(ctx context.Context, r plan.Request) (plan.GroupForecast, error) {
 	if end, _ := ctx.Deadline(); time.Until(end) <= opTimeout {
-		return plan.Forecast{}, context.DeadlineExceeded // as with a long log
+		return plan.GroupForecast{}, context.DeadlineExceeded // as with a long log
 	}
-	return plan.Forecast{To: "remote"}, b.note("dry run of %s %s", r.Kind, r.Plan)
+	return plan.GroupForecast{Plans: []plan.Forecast{{To: "remote"}}}, b.note("dry run of %s %s", r.Kind, r.Plan)
 }
 
-func (b *recorded) StartPlan(_ context.Context, r plan.Request) (plan.Run, error) {
-	return plan.Run{ID: r.Plan + "-1"}, b.note("%s %s by %s: %s", r.Kind, r.Plan, r.Author, r.Reason)
+func (b *recorded) StartPlan(_ context.Context, r plan.Request) (plan.GroupRun, error) {
+	return plan.GroupOf(plan.Run{ID: r.Plan + "-1"}), b.note("%s %s by %s: %s", r.Kind, r.Plan, r.Author, r.Reason)
 }
 
 func (b *recorded) CommandPlan(_ context.Context, c plan.Command) error {
@@ -39,21 +40,20 @@ func TestPlans(t *testing.T) {
 		t.Errorf("%+v, %v", all, err)
 	}
 	request := plan.Request{Plan: "to-remote", Kind: plan.Switchover, Reason: "CHG-1"}
-	if f, err := c.DryRunPlan(deadline(t), request); err != nil || f.To != "remote" || b.last() != "dry run of switchover to-remote" {
+	if f, err := c.DryRunPlan(deadline(t), request); err != nil || f.Single().To != "remote" || b.last() != "dry run of switchover to-remote" {
 		t.Errorf("%+v, %v, %q", f, err, b.last())
 	}
 	if r, err := c.StartPlan(deadline(t), request); err != nil || r.ID != "to-remote-1" || b.last() != "switchover to-remote by "+ownName()+": CHG-1" {
 		t.Errorf("%+v, %v, %q", r, err, b.last())
 	}
-	if err := c.CommandPlan(deadline(t), plan.Command{Run: "to-remote-1", Action: "abort"}); err != nil || b.last() != "abort to-remote-1 by "+ownName() {
-		t.Errorf("%v, %q", err, b.last())
+	if g, err := c.Run(deadline(t), "to-remote-1"); err != nil || g.Single() == nil || g.State != plan.Running {
+		t.Errorf("found %+v, %v, expected a group of one", g, err)
 	}
-}
-
-func (b *recorded) DryRunGroup(_ context.Context, r plan.Request) (plan.GroupForecast, error) {
-	return plan.GroupForecast{}, b.note("dry run of group %s", r.Plan)
-}
-
-func (b *recorded) StartGroup(_ context.Context, r plan.Request) (plan.GroupRun, error) {
-	return plan.GroupRun{}, b.note("%s of group %s by %s", r.Kind, r.Plan, r.Author)
+	runs, err := c.CommandRuns(deadline(t), "to-remote-1", plan.GroupCommand{Action: "abort"})
+	if err != nil || len(runs) != 1 || b.last() != "abort to-remote-1 by "+ownName() {
+		t.Errorf("%q, %v, %q", runs, err, b.last())
+	}
+	if _, err := c.CommandRuns(deadline(t), "to-remote-2", plan.GroupCommand{Action: "abort"}); err == nil || !strings.Contains(err.Error(), "there is no run to-remote-2") {
+		t.Errorf("found %v for an unknown run", err)
+	}
 }

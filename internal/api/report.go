@@ -22,12 +22,9 @@ type RunEvidence struct {
 }
 
 func (h handlers) registerReports(api huma.API) {
-	type request struct {
-		Run string `path:"run" maxLength:"80" example:"to-remote-7f3a"`
-	}
 	register(api, newOperation(Read, http.MethodGet, "/v1/runs/{run}/evidence", "run-evidence",
 		"The signed entries of a run", "'pharos plan report -o html' makes its page from them.", http.StatusNotFound),
-		func(ctx context.Context, _ Caller, in *request) (RunEvidence, error) {
+		func(ctx context.Context, _ Caller, in *runInput) (RunEvidence, error) {
 			return h.backend.RunEvidence(ctx, in.Run)
 		})
 }

@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -48,14 +49,15 @@ func (d *doctor) dryRun(ctx context.Context, p plan.Plan) []Finding {
 	if p.InPlace() {
 		q.Kind = plan.Failover
 	}
-	var forecast plan.Forecast
+	var group plan.GroupForecast
 	if err == nil {
-		forecast, err = d.Node.DryRunPlan(ctx, q)
+		group, err = d.Node.DryRunPlan(ctx, q)
 	}
-	switch {
-	case err != nil:
-		return []Finding{notTested(err, "pharos "+string(q.Kind)+" "+name+" --dry-run")}
-	case len(forecast.Obstacles) > 0:
+	forecast := group.Single()
+	if forecast == nil { // the node can have another file, in which the name is that of a group
+		return []Finding{notTested(cmp.Or(err, errors.New("the node has no such plan")), "pharos "+string(q.Kind)+" "+name+" --dry-run")}
+	}
+	if len(forecast.Obstacles) > 0 {
 		return words.Each(forecast.Obstacles, obstacle)
 	}
 	return []Finding{passed("the dry run of a %s finds no obstacle", q.Kind)}

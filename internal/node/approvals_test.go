@@ -85,7 +85,7 @@ services:
 	confirm := func(user string, node int, want string) plan.Run {
 		t.Helper()
 		run := runAt(everybody[node-1], func(r plan.Run) bool { return r.Question != nil })
-		question, _ := json.Marshal(run.Question)
+		question, _ := json.Marshal(plan.GroupOf(run).Questions())
 		must(post(user, node, "/run", url.Values{"run": {run.ID}, "effect": {string(question)}, "confirm": {"yes"}}.Encode(), want))
 		return run
 	}

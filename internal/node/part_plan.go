@@ -40,28 +40,7 @@ func (n *Node) planPart(b *builder) (part, error) {
 }
 
 // DryRunPlan implements api.PlanBackend.
-func (n *Node) DryRunPlan(ctx context.Context, q plan.Request) (plan.Forecast, error) {
-	if err := n.executesPlans(); err != nil {
-		return plan.Forecast{}, err
-	}
-	f, err := n.plans.FullDryRun(ctx, q)
-	return f, planError(err)
-}
-
-// StartPlan implements api.PlanBackend.
-func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.Run, error) {
-	if err := n.executesPlans(); err != nil {
-		return plan.Run{}, err
-	}
-	run, err := n.plans.Start(ctx, q)
-	if err == nil {
-		n.record(ctx, cluster.Record{Who: q.Author, What: "plan", Subject: run.Verb() + " " + run.Name() + " (" + run.ID + ")", Why: auditReason(q.Reason, run.SkipApprovals)})
-	}
-	return run, planError(err)
-}
-
-// DryRunGroup implements api.GroupBackend.
-func (n *Node) DryRunGroup(ctx context.Context, q plan.Request) (plan.GroupForecast, error) {
+func (n *Node) DryRunPlan(ctx context.Context, q plan.Request) (plan.GroupForecast, error) {
 	if err := n.executesPlans(); err != nil {
 		return plan.GroupForecast{}, err
 	}
@@ -69,14 +48,14 @@ func (n *Node) DryRunGroup(ctx context.Context, q plan.Request) (plan.GroupForec
 	return f, planError(err)
 }
 
-// StartGroup implements api.GroupBackend.
-func (n *Node) StartGroup(ctx context.Context, q plan.Request) (plan.GroupRun, error) {
+// StartPlan implements api.PlanBackend.
+func (n *Node) StartPlan(ctx context.Context, q plan.Request) (plan.GroupRun, error) {
 	if err := n.executesPlans(); err != nil {
 		return plan.GroupRun{}, err
 	}
 	g, err := n.plans.StartGroup(ctx, q)
 	if err == nil {
-		n.record(context.WithoutCancel(ctx), cluster.Record{Who: q.Author, What: "plan", Subject: g.Verb() + " " + q.Plan + " (" + g.ID + ")", Why: auditReason(q.Reason, g.SkipApprovals)})
+		n.record(context.WithoutCancel(ctx), cluster.Record{Who: q.Author, What: "plan", Subject: g.Verb() + " " + g.Name() + " (" + g.ID + ")", Why: auditReason(q.Reason, g.SkipApprovals)})
 	}
 	return g, planError(err)
 }

@@ -42,13 +42,13 @@ func (s *stored) Restorable(ctx context.Context, _, store string) (replication.R
 	return s.read(ctx, store)
 }
 
-func (s *stored) DryRunPlan(_ context.Context, q plan.Request) (plan.Forecast, error) {
-	return plan.Forecast{Request: q, Method: s.method}, nil
+func (s *stored) DryRunPlan(_ context.Context, q plan.Request) (plan.GroupForecast, error) {
+	return single(plan.Forecast{Request: q, Method: s.method}), nil
 }
 
-func (s *stored) StartPlan(_ context.Context, q plan.Request) (plan.Run, error) {
+func (s *stored) StartPlan(_ context.Context, q plan.Request) (plan.GroupRun, error) {
 	s.started = append(s.started, q)
-	return plan.Run{}, nil
+	return plan.GroupRun{}, nil
 }
 
 func withBackups() *stored {

@@ -56,12 +56,11 @@ func (d *Dashboard) showDryRun(w http.ResponseWriter, r *http.Request, caller ap
 }
 
 func (d *Dashboard) dryRunOf(ctx context.Context, q plan.Request) (dryRunData, error) {
-	if d.isGroup(ctx, q.Plan) {
-		f, err := d.backend.DryRunGroup(ctx, q)
-		return describeGroupForecast(f), err
+	g, err := d.backend.DryRunPlan(ctx, q)
+	if f := g.Single(); f != nil {
+		return describeForecast(*f), err
 	}
-	f, err := d.backend.DryRunPlan(ctx, q)
-	return describeForecast(f), err
+	return describeGroupForecast(g), err
 }
 
 func kindOptions(q plan.Request) []optionData {

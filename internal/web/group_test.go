@@ -20,7 +20,7 @@ type grouped struct {
 	commands *[]plan.Command
 }
 
-func (grouped) DryRunGroup(_ context.Context, q plan.Request) (plan.GroupForecast, error) {
+func (grouped) DryRunPlan(_ context.Context, q plan.Request) (plan.GroupForecast, error) {
 	g := plan.GroupForecast{Request: q}
 	for _, q.Plan = range []string{"login", "shop"} {
 		g.Plans = append(g.Plans, plan.Forecast{Request: q, To: "remote", Steps: []plan.ForecastStep{{Step: plan.StepCheck}}})
@@ -28,7 +28,7 @@ func (grouped) DryRunGroup(_ context.Context, q plan.Request) (plan.GroupForecas
 	return g, nil
 }
 
-func (b grouped) StartGroup(_ context.Context, q plan.Request) (plan.GroupRun, error) {
+func (b grouped) StartPlan(_ context.Context, q plan.Request) (plan.GroupRun, error) {
 	group := &plan.Membership{Name: q.Plan, ID: "city-1", Plans: []string{"login", "shop"}}
 	for _, q.Plan = range group.Plans {
 		asked := &plan.Question{Group: group.ID, Statements: []plan.Statement{{Instance: plan.Instance{Object: q.Plan + "db", Site: "city-a"}}}}
@@ -55,21 +55,21 @@ func TestGroupIsStartedAndConfirmed(t *testing.T) {
 		t.Fatalf("found %+v, %v", form, err)
 	}
 	next, err := d.startRun(t.Context(), ann, url.Values{paramPlan: {"city"}, "reason": {"INC-9"}, paramEffect: {form.Digest}})
-	if err != nil || next.Get(paramGroupRun) != "city-1" {
+	if err != nil || next.Get(paramRun) != "city-1" {
 		t.Fatalf("found %v, %v, expected the question of the group", next, err)
 	}
 	s, _ := readState(t.Context(), b, api.Approve)
-	if cards := s.runs().([]runData); len(cards) != 1 || len(cards[0].Steps) != 2 || cards[0].Next.URL != "/run?group-run=city-1" {
+	if cards := s.runs().([]runData); len(cards) != 1 || len(cards[0].Steps) != 2 || cards[0].Next.URL != "/run?run=city-1" {
 		t.Errorf("found %+v, expected one card with a row for each plan", cards)
 	}
 	if list := s.recoveryPlans().([]planData); len(list) != 3 || list[0].Name != "city" || list[0].State != "login: not checked yet" {
 		t.Errorf("found %+v, expected the group before its plans", list)
 	}
-	if form, err = d.groupForm(t.Context(), next); err != nil || len(form.Confirm) != 3 {
+	if form, err = d.questionForm(t.Context(), "city-1"); err != nil || len(form.Confirm) != 3 {
 		t.Fatalf("found %+v, %v, expected the statements of both plans", form, err)
 	}
 	for confirmed, want := range []int{0, 0, 0, 2} {
-		err := d.changeGroup(t.Context(), ann, url.Values{paramGroupRun: {"city-1"}, paramEffect: {form.Digest}, paramConfirm: form.Confirm[:confirmed]})
+		err := d.confirmRun(t.Context(), ann, url.Values{paramRun: {"city-1"}, paramEffect: {form.Digest}, paramConfirm: form.Confirm[:confirmed]})
 		if len(*b.commands) != want || (err == nil) != (want > 0) {
 			t.Errorf("with %d statements: found %+v, %v", confirmed, *b.commands, err)
 		}

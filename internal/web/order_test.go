@@ -29,8 +29,8 @@ func (j judged) Order(context.Context, policy.Order, api.OrderOptions) (api.Orde
 	return api.OrderResult{Preview: j.preview}, j.rejected
 }
 
-func (j judged) DryRunPlan(context.Context, plan.Request) (plan.Forecast, error) {
-	return plan.Forecast{Obstacles: []words.Message{{Text: "remote is drained"}}}, j.rejected
+func (j judged) DryRunPlan(_ context.Context, q plan.Request) (plan.GroupForecast, error) {
+	return single(plan.Forecast{Request: q, Obstacles: []words.Message{{Text: "remote is drained"}}}), j.rejected
 }
 
 // dialog returns the form of an order.
@@ -194,22 +194,28 @@ func TestRejectedFormKeepsItsExpiry(t *testing.T) {
 	}
 }
 
+// single returns a forecast as a group of one.
+func single(f plan.Forecast) plan.GroupForecast {
+	return plan.GroupForecast{Request: f.Request, Plans: []plan.Forecast{f}}
+}
+
 // farBehind is a node on which only the rule data-loss rejects a failover.
 type farBehind struct {
 	*fixed
 	started *plan.Request
 }
 
-func (farBehind) DryRunPlan(_ context.Context, q plan.Request) (f plan.Forecast, _ error) {
+func (farBehind) DryRunPlan(_ context.Context, q plan.Request) (plan.GroupForecast, error) {
+	f := plan.Forecast{Request: q}
 	if !q.DataLoss {
 		f.Obstacles = []words.Message{{Text: "data loss of orders"}}
 	}
-	return f, nil
+	return single(f), nil
 }
 
-func (b farBehind) StartPlan(_ context.Context, q plan.Request) (plan.Run, error) {
+func (b farBehind) StartPlan(_ context.Context, q plan.Request) (plan.GroupRun, error) {
 	*b.started = q
-	return plan.Run{}, nil
+	return plan.GroupRun{}, nil
 }
 
 func TestFailoverOverridesDataLoss(t *testing.T) {

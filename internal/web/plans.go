@@ -58,25 +58,26 @@ func (s *state) resumable(r plan.Run) bool {
 	})
 }
 
-// runStep returns the next step of a run that has not ended.
-func (s *state) runStep(r plan.Run) stepData {
-	d := stepData{Command: "pharos plan resume " + r.ID}
-	switch {
-	case r.Question != nil:
-		d.Label, d.URL = "Confirm…", s.runURL(url.Values{paramRun: {r.ID}})
-	case s.resumable(r):
-		d.Label, d.URL = "Resume…", s.runURL(url.Values{paramRun: {r.ID}, paramAction: {"resume"}})
+// runStep returns the next step of a run or a group that has not ended.
+func (s *state) runStep(g plan.GroupRun) stepData {
+	d := stepData{Command: "pharos plan resume " + g.ID}
+	switch r := g.Single(); {
+	case len(g.Questions()) > 0:
+		d.Label, d.URL = "Confirm…", s.runURL(url.Values{paramRun: {g.ID}})
+	case r != nil && s.resumable(*r): // such a run of a group has a card of its own
+		d.Label, d.URL = "Resume…", s.runURL(url.Values{paramRun: {g.ID}, paramAction: {"resume"}})
 	default:
-		d.Command = "pharos plan status " + r.ID
+		d.Command = "pharos plan status " + g.ID
 	}
 	return d
 }
 
-// runActions returns the buttons that a run permits beside its next step.
-func (s *state) runActions(r plan.Run) (list []stepData) {
+// runActions returns the buttons that a run or a group permits beside its next step.
+func (s *state) runActions(g plan.GroupRun) (list []stepData) {
 	for _, action := range []string{"skip", "abort"} {
-		address := s.runURL(url.Values{paramRun: {r.ID}, paramAction: {action}})
-		if address != "" && r.Permits(plan.Command{Action: action}) == nil && (action == "abort" || r.State == plan.Paused) {
+		address := s.runURL(url.Values{paramRun: {g.ID}, paramAction: {action}})
+		offered := action == "abort" || g.State == plan.Paused
+		if address != "" && offered && g.Permits(action) == nil {
 			list = append(list, stepData{URL: address, Label: words.Capital(action) + "…"})
 		}
 	}
@@ -138,13 +139,14 @@ func (s *state) openRuns() []runData {
 		if r.State.Final() || r.Group != nil && !s.resumable(r) { // the card of its group has a row for it
 			continue
 		}
+		g := plan.GroupOf(r)
 		d := runData{
 			ID: r.ID, Mark: "order", Title: fmt.Sprintf("%s: %s", api.RunTitle(r), r.State), moved: !r.Moved.IsZero(), For: s.since(r.Started),
-			By: r.Author, Reason: r.Reason, Next: s.runStep(r), Actions: s.runActions(r), Steps: runSteps(r),
+			By: r.Author, Reason: r.Reason, Next: s.runStep(g), Actions: s.runActions(g), Steps: runSteps(r),
 		}
 		d.Writes, d.Blocks = s.writes(r)
-		if r.Question != nil {
-			d.Questions = append(r.Question.Lines(), r.Prompt()...)
+		if len(g.Questions()) > 0 {
+			d.Questions = g.QuestionLines()
 		}
 		if by := r.Approvers(); by != "" {
 			d.By += ", approved by " + by

@@ -21,8 +21,8 @@ import (
 
 // Parameters of the forms about runs of recovery plans. The others are the same as for orders.
 const (
-	paramPlan = "plan" // to start
-	paramRun  = "run"  // to change
+	paramPlan = "plan" // a plan or a group, to start
+	paramRun  = "run"  // a run or the run of a group, to change
 
 	paramDataset, paramAt = "dataset", "at" // instead of a plan, for a restore in place: a time, or "latest"
 
@@ -47,12 +47,12 @@ func (s *state) problemStep(p summary.Problem) stepData {
 	run := p.Run()
 	for _, g := range s.openGroups() {
 		if p.Cause == runCause(plan.Run{ID: g.ID}) || run != nil && run.Plan == g.Plan && run.Kind == string(g.Kind) {
-			return s.groupStep(g)
+			return s.runStep(g)
 		}
 	}
 	for _, r := range s.plans.Runs {
 		if p.Cause == runCause(r) && !r.State.Final() {
-			return s.runStep(r)
+			return s.runStep(plan.GroupOf(r))
 		}
 	}
 	if run == nil {
@@ -62,7 +62,7 @@ func (s *state) problemStep(p summary.Problem) stepData {
 	}
 	for _, r := range s.plans.Runs {
 		if !r.State.Final() && r.Plan == run.Plan && string(r.Kind) == run.Kind {
-			return s.runStep(r) // a second run would replace this run
+			return s.runStep(plan.GroupOf(r)) // a second run would replace this run
 		}
 	}
 	q := url.Values{paramPlan: {run.Plan}, paramKind: {run.Kind}}
@@ -91,7 +91,7 @@ func (d *Dashboard) showRun(w http.ResponseWriter, r *http.Request, caller api.C
 
 // changeRun starts a run, confirms its question, or gives it a command.
 func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api.Caller) {
-	r.Body = http.MaxBytesReader(w, r.Body, api.MaxGroupCommand)
+	r.Body = http.MaxBytesReader(w, r.Body, api.MaxRunCommand)
 	err := caller.Authorize(api.Approve, "runs of plans")
 	if err == nil {
 		err = r.ParseForm()
@@ -102,8 +102,6 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 	}
 	var asks url.Values
 	switch {
-	case r.PostForm.Has(paramGroupRun):
-		err = d.changeGroup(r.Context(), caller, r.PostForm)
 	case r.PostForm.Has(paramAction):
 		err = d.commandRun(r.Context(), caller, r.PostForm)
 	case r.PostForm.Has(paramRun):
@@ -117,32 +115,47 @@ func (d *Dashboard) changeRun(w http.ResponseWriter, r *http.Request, caller api
 	case asks != nil:
 		d.sendRunForm(w, r, caller, asks, nil)
 	default:
-		title := "The run is in progress"
-		if r.PostForm.Get(paramAction) == "abort" {
-			title = "The run is being aborted"
-		} else if run, err := d.run(r.Context(), r.PostForm.Get(paramRun)); err == nil && run.MissingApprovals() > 0 {
-			title = run.ApprovalText()
-		} else if g, err := api.FindGroupRun(r.Context(), d.backend, cmp.Or(r.PostForm.Get(paramGroupRun), r.PostForm.Get(paramPlan))); err == nil && len(g.Checking())+len(g.Questions()) > 0 {
-			least := g.LeastApproved()
-			title = cmp.Or(least.ApprovalText(), "The overview shows the runs, and asks for any confirmation that they need")
-		}
-		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, title})
+		d.send(w, r, http.StatusOK, "running", struct{ Assets, Title string }{assetsVersion, d.describeProgress(r.Context(), r.PostForm)})
 	}
 }
 
-// confirmRun answers the question that the operator has seen.
+// describeProgress returns the state of the runs of a form that was accepted.
+func (d *Dashboard) describeProgress(ctx context.Context, f url.Values) string {
+	g, err := d.run(ctx, cmp.Or(f.Get(paramRun), f.Get(paramPlan)))
+	switch {
+	case f.Get(paramAction) == "abort":
+		return "The run is being aborted"
+	case err != nil:
+	case g.LeastApproved().MissingApprovals() > 0:
+		return g.LeastApproved().ApprovalText()
+	case g.Single() == nil && len(g.Checking())+len(g.Questions()) > 0:
+		return "The overview shows the runs, and asks for any confirmation that they need"
+	}
+	return "The run is in progress"
+}
+
+// confirmRun answers the questions that the operator has seen.
 func (d *Dashboard) confirmRun(ctx context.Context, caller api.Caller, f url.Values) error {
-	c := plan.Command{Run: f.Get(paramRun), Action: "confirm", Author: caller.Author, User: caller.User, Reason: reasonOf(f)}
-	if err := json.Unmarshal([]byte(f.Get(paramEffect)), &c.Question); err != nil || c.Question == nil {
+	c := plan.GroupCommand{Action: "confirm", Reason: reasonOf(f)}
+	if json.Unmarshal([]byte(f.Get(paramEffect)), &c.Questions) != nil || len(c.Questions) == 0 {
 		return api.ErrInvalid.Errorf("the form has no question")
 	}
-	if len(f[paramConfirm]) < len(confirmations(*c.Question)) {
+	if len(f[paramConfirm]) < len(confirmations(c.Questions)) {
 		return errNotConfirmed
 	}
-	return d.backend.CommandPlan(ctx, c)
+	return d.sendCommand(ctx, caller, f.Get(paramRun), c)
 }
 
-// startRun starts a run. It returns the parameters of the form that confirms it, or nil if it needs none.
+// sendCommand gives a command to a run, or to the runs of a group.
+func (d *Dashboard) sendCommand(ctx context.Context, caller api.Caller, id string, c plan.GroupCommand) error {
+	g, err := d.run(ctx, id)
+	if err = cmp.Or(err, checkReason(c.Reason, false)); err == nil {
+		_, err = api.CommandRuns(ctx, d.backend, caller, g, c)
+	}
+	return err
+}
+
+// startRun starts a run or a group. It returns the parameters of the form that confirms it, or nil if it needs none.
 func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Values) (asks url.Values, err error) {
 	q, err := runRequest(f, caller)
 	if err := cmp.Or(err, checkReason(q.Reason, true)); err != nil {
@@ -159,14 +172,11 @@ func (d *Dashboard) startRun(ctx context.Context, caller api.Caller, f url.Value
 		return nil, errNotConfirmed
 	}
 	q.DataLoss = slices.Contains(form.Confirm, ignoreDataLoss)
-	if d.isGroup(ctx, q.Plan) {
-		return d.startGroup(ctx, q)
-	}
-	run, err := d.backend.StartPlan(ctx, q)
-	if err != nil || !d.asks(ctx, run.ID) {
+	g, err := d.backend.StartPlan(ctx, q)
+	if err != nil || !d.asks(ctx, g.ID) {
 		return nil, err
 	}
-	return url.Values{paramRun: {run.ID}}, nil
+	return url.Values{paramRun: {g.ID}}, nil
 }
 
 // runRequest returns the run of a form. It is a failover unless the form says otherwise.
@@ -181,30 +191,32 @@ func runRequest(f url.Values, caller api.Caller) (plan.Request, error) {
 	return q, nil
 }
 
-// asks waits until a new run has passed its first step or needs a confirmation, and reports whether it does.
+// asks waits until new runs have passed their first step or need a confirmation, and reports whether they do.
 func (d *Dashboard) asks(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
+	checks := func(r *plan.Run) bool {
+		return len(r.Steps) <= 1 && (r.State == plan.Running || r.State == plan.Requested)
+	}
 	for {
-		if run, err := d.run(ctx, id); err != nil || run.Question != nil || len(run.Steps) > 1 || run.State != plan.Running && run.State != plan.Requested {
-			return err == nil && run.Question != nil
+		g, err := d.run(ctx, id)
+		if len(g.Questions()) > 0 && len(g.Checking()) == 0 {
+			return true
 		}
-		if !supervise.Sleep(ctx, 100*time.Millisecond) {
+		if err != nil || g.Count(checks) == 0 || !supervise.Sleep(ctx, 100*time.Millisecond) {
 			return false
 		}
 	}
 }
 
-func (d *Dashboard) run(ctx context.Context, id string) (plan.Run, error) {
+// run returns a run, or the runs of a group.
+func (d *Dashboard) run(ctx context.Context, id string) (plan.GroupRun, error) {
 	all, err := d.backend.Plans(ctx)
 	if err != nil {
-		return plan.Run{}, err
+		return plan.GroupRun{}, err
 	}
-	i := slices.IndexFunc(all.Runs, func(r plan.Run) bool { return r.ID == id })
-	if i < 0 {
-		return plan.Run{}, api.ErrNotFound.Errorf("there is no run %s", id)
-	}
-	return all.Runs[i], nil
+	all.Drills = nil // the forms describe the effects on production
+	return all.Run(id)
 }
 
 // sendRunForm sends a form about a run. rejected is the reason why the node did not accept it; nil before the first attempt.
@@ -213,8 +225,6 @@ func (d *Dashboard) sendRunForm(w http.ResponseWriter, r *http.Request, caller a
 	err := caller.Authorize(api.Approve, "runs of plans")
 	switch {
 	case err != nil:
-	case f.Has(paramGroupRun):
-		form, err = d.groupForm(r.Context(), f)
 	case f.Has(paramAction):
 		form, err = d.commandForm(r.Context(), f)
 	case f.Has(paramRun):
@@ -256,10 +266,9 @@ func (d *Dashboard) startForm(ctx context.Context, caller api.Caller, q plan.Req
 		return d.restoreForm(ctx, s, form, q)
 	}
 	form.Title = s.runTitle(q.Kind, q.Plan)
-	if len(s.plans.Members(q.Plan)) > 0 {
-		return d.completeGroupForm(ctx, form, q), nil
-	}
-	if !slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan }) { // the name comes from the URL, so it must not reach a command unchecked
+	// The name comes from the URL, so it must not reach a command unchecked.
+	isPlan := slices.ContainsFunc(s.plans.Plans, func(p plan.Overview) bool { return p.Name == q.Plan })
+	if !isPlan && len(s.plans.Members(q.Plan)) == 0 {
 		return form, api.ErrNotFound.Errorf("there is no plan %q", q.Plan)
 	}
 	return d.completeRunForm(ctx, s, form, q, run.DryRunCommand()), nil
@@ -294,30 +303,19 @@ func (d *Dashboard) restoreForm(ctx context.Context, s *state, form formData, q 
 	return d.completeRunForm(ctx, s, form, q, form.Command+" --dry-run"), nil
 }
 
-// completeRunForm adds the dry run to the form that starts a run. dryRun is the command that repeats it.
+// completeRunForm adds the dry run to the form that starts a run or a group. dryRun is the command that repeats it.
 func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData, q plan.Request, dryRun string) formData {
-	forecast, ignored, err := d.forecast(ctx, q)
-	if err != nil {
+	g, ignored, err := d.forecast(ctx, q)
+	switch {
+	case err != nil:
 		form.reject(err)
+	case g.Single() != nil:
+		s.describeStart(&form, *g.Single())
+	default:
+		describeGroupStart(&form, g)
+	}
+	if form.Digest == "" { // nothing can start
 		form.Remedy = cmp.Or(form.Remedy, dryRun)
-		return form
-	}
-	if len(forecast.Obstacles) > 0 {
-		form.Problem, form.Warn, form.Remedy = "The run can't start because of the obstacles below.", words.Each(forecast.Obstacles, words.Message.String), dryRun
-		return form
-	}
-	s.describeEffect(&form, forecast.Preview, false)
-	form.Digest = api.EffectDigest(forecast.Preview)
-	if q.Dataset != "" {
-		form.Digest += " " + forecast.Method // it names the time and the replaced data
-		form.Effect = "The restore asks for a last confirmation. All times are UTC. " + form.Effect
-	} else {
-		form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(forecast.From), forecast.To, form.Effect)
-	}
-	form.Warn = append(form.Warn, notes(forecast)...)
-	form.Effect = words.Clauses(" ", append([]string{form.Effect}, forecast.Verdict()...)...)
-	if !q.Planned() {
-		form.Confirm = forecast.Preview.Confirm
 	}
 	if ignored {
 		form.Confirm = append(slices.Clone(form.Confirm), ignoreDataLoss)
@@ -326,39 +324,61 @@ func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData
 	return form
 }
 
+// describeStart adds the dry run of a single run to the form that starts it.
+func (s *state) describeStart(form *formData, f plan.Forecast) {
+	if len(f.Obstacles) > 0 {
+		form.Problem, form.Warn = "The run can't start because of the obstacles below.", words.Each(f.Obstacles, words.Message.String)
+		return
+	}
+	s.describeEffect(form, f.Preview, false)
+	form.Digest = api.EffectDigest(f.Preview)
+	if f.Dataset != "" {
+		form.Digest += " " + f.Method // it names the time and the replaced data
+		form.Effect = "The restore asks for a last confirmation. All times are UTC. " + form.Effect
+	} else {
+		form.Effect = fmt.Sprintf("Moves the services and their data from %s to %s. %s", words.And(f.From), f.To, form.Effect)
+	}
+	form.Warn = append(form.Warn, notes(f)...)
+	form.Effect = words.Clauses(" ", append([]string{form.Effect}, f.Verdict()...)...)
+	if !f.Planned() {
+		form.Confirm = f.Preview.Confirm
+	}
+}
+
 // ignoreDataLoss is the statement that stands for --break-glass data-loss.
 const ignoreDataLoss = "The data loss is unknown or larger than usual. I override the safety rule data-loss."
 
-// forecast returns the dry run of a run. If only the rule data-loss rejects an unplanned run, it
+// forecast returns the dry run of a request. If only the rule data-loss rejects an unplanned run, it
 // returns the dry run without that rule, and reports this.
-func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (f plan.Forecast, ignored bool, err error) {
+func (d *Dashboard) forecast(ctx context.Context, q plan.Request) (g plan.GroupForecast, ignored bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 50*time.Second) // a store can hang, and the server ends a response after a minute
 	defer cancel()
-	if f, err = d.backend.DryRunPlan(ctx, q); err != nil || len(f.Obstacles) == 0 || q.Planned() {
-		return f, false, err
+	if g, err = d.backend.DryRunPlan(ctx, q); err != nil || len(g.Obstacles()) == 0 || q.Planned() {
+		return g, false, err
 	}
 	q.DataLoss = true
-	if without, err := d.backend.DryRunPlan(ctx, q); err == nil && len(without.Obstacles) == 0 {
+	if without, err := d.backend.DryRunPlan(ctx, q); err == nil && len(without.Moving()) > len(g.Moving()) {
 		return without, true, nil
 	}
-	return f, false, nil
+	return g, false, nil
 }
 
-// questionForm returns the form that answers the question of a run.
+// questionForm returns the form that answers the question of a run, or those of a group.
 func (d *Dashboard) questionForm(ctx context.Context, id string) (formData, error) {
-	run, err := d.run(ctx, id)
+	g, err := d.run(ctx, id)
 	if err != nil {
 		return formData{}, err
 	}
-	if run.Question == nil {
-		return formData{}, api.ErrConflict.Errorf("run %s waits for no confirmation", id)
+	asked := g.Questions()
+	if len(asked) == 0 {
+		return formData{}, api.ErrConflict.Errorf("run %s waits for no confirmation", g.ID)
 	}
-	question, err := json.Marshal(run.Question)
-	effect := cmp.Or(words.Clauses(" ", run.Prompt()...), "The run has started and waits for this confirmation.")
+	questions, err := json.Marshal(asked)
+	effect := cmp.Or(words.Clauses(" ", g.Prompt()...), "The run has started and waits for this confirmation.")
 	return formData{
-		Assets: assetsVersion, Action: "/run", Title: "Confirm " + id, Reason: run.Reason, Danger: true, Waits: true,
-		Fields: []fieldData{{paramRun, id}}, Digest: string(question), Command: "pharos plan resume " + id,
-		Effect: effect, Warn: run.Question.Consequences(), Intro: intro(run.Question.Statements), Confirm: confirmations(*run.Question),
+		Assets: assetsVersion, Action: "/run", Title: "Confirm " + g.ID, Reason: g.Reason, Danger: true, Waits: true,
+		Fields: []fieldData{{paramRun, g.ID}}, Digest: string(questions), Command: "pharos plan resume " + g.ID,
+		Effect: effect, Warn: g.Consequences(), Intro: intro(asked.Statements()), Confirm: confirmations(asked),
 	}, err
 }
 
@@ -371,38 +391,56 @@ func intro(statements []plan.Statement) string {
 }
 
 // confirmations returns the statements that an operator must confirm one by one.
-func confirmations(q plan.Question) []string {
-	statements := words.Each(q.Statements, plan.Statement.String)
-	if len(q.Consequences()) == 0 {
-		return statements
+func confirmations(asked plan.Questions) (list []string) {
+	if slices.ContainsFunc(asked, func(q plan.PlanQuestion) bool { return len(q.Question.Consequences()) > 0 }) {
+		list = []string{"I accept these consequences."}
 	}
-	return append([]string{"I accept these consequences."}, statements...)
+	return append(list, words.Each(asked.Statements(), plan.Statement.String)...)
 }
 
-// commandForm returns the form that resumes or aborts a run, or skips its step.
+// commandForm returns the form that resumes or aborts a run or a group, or skips a step.
 func (d *Dashboard) commandForm(ctx context.Context, f url.Values) (formData, error) {
-	run, err := d.run(ctx, f.Get(paramRun))
+	g, err := d.run(ctx, f.Get(paramRun))
 	if err != nil {
 		return formData{}, err
 	}
 	action := f.Get(paramAction)
 	form := formData{
-		Assets: assetsVersion, Action: "/run", Title: words.Capital(action) + " " + run.ID, Reason: reasonOf(f), ReasonOptional: true,
-		Fields: []fieldData{{paramRun, run.ID}, {paramAction, action}}, Command: "pharos plan " + action + " " + run.ID, Danger: action != "resume",
+		Assets: assetsVersion, Action: "/run", Title: words.Capital(action) + " " + g.ID, Reason: reasonOf(f), ReasonOptional: true,
+		Fields: []fieldData{{paramRun, g.ID}, {paramAction, action}}, Command: "pharos plan " + action + " " + g.ID, Danger: action != "resume",
 	}
+	switch {
+	case !slices.Contains([]string{"resume", "skip", "abort"}, action):
+		return form, api.ErrInvalid.Errorf("found the action %q, expected resume, skip or abort", action)
+	case g.Single() != nil:
+		describeCommand(&form, g.Single(), action)
+	case action != "abort":
+		return form, api.ErrInvalid.Errorf("found the action %q for a group, expected abort", action)
+	default:
+		form.Effect = "Undoes the runs whose promotion has not started. The others continue."
+	}
+	// The node decides about resume: it also continues a run that is not paused, if its owner is lost.
+	if err := g.Permits(action); err != nil && (action != "resume" || g.State.Final()) {
+		form.Effect, form.Problem = "", words.Sentence(err.Error())
+	}
+	form.Digest = form.Effect
+	return form, nil
+}
+
+// describeCommand adds the effect of an action on a single run to its form.
+func describeCommand(form *formData, run *plan.Run, action string) {
 	switch {
 	case action == "resume":
 		form.Effect = fmt.Sprintf("Checks the condition of step %s again, and continues. A loss of data needs its own confirmation.", run.Step)
-	case action == "skip" && len(run.Awaits) > 0:
-		form.Title, form.Command = "End the wait of "+run.ID, "pharos plan resume "+run.ID+" --skip"
-		form.Effect = fmt.Sprintf("Continues step %s without waiting for %s.", run.Step, plan.NamePlans(run.Awaits))
-		form.Confirm = []string{fmt.Sprintf("I accept that the services may not work at %s.", run.To)}
 	case action == "skip":
-		form.Title, form.Command = fmt.Sprintf("Skip step %s of %s", run.Step, run.ID), "pharos plan resume "+run.ID+" --skip"
+		form.Title = fmt.Sprintf("Skip step %s of %s", run.Step, run.ID)
 		form.Effect = fmt.Sprintf("Continues although the condition of step %s is not met.", run.Step)
+		if len(run.Awaits) > 0 {
+			form.Title = "End the wait of " + run.ID
+			form.Effect = fmt.Sprintf("Continues step %s without waiting for %s.", run.Step, plan.NamePlans(run.Awaits))
+		}
+		form.Command = "pharos plan resume " + run.ID + " --skip"
 		form.Confirm = []string{fmt.Sprintf("I accept that the services may not work at %s.", run.To)}
-	case action != "abort":
-		return form, api.ErrInvalid.Errorf("found the action %q, expected resume, skip or abort", action)
 	case run.AbortCaution() != nil:
 		form.Effect = words.Clauses(" ", run.AbortCaution()...)
 		form.Confirm = []string{fmt.Sprintf("I accept that data without a copy is lost if %s fails.", run.To)}
@@ -412,18 +450,12 @@ func (d *Dashboard) commandForm(ctx context.Context, f url.Values) (formData, er
 	if run.Problem != "" {
 		form.Warn = []string{run.Problem}
 	}
-	// The node decides about resume: it also continues a run that is not paused, if its owner is lost.
-	if err := run.Permits(plan.Command{Action: action}); err != nil && (action != "resume" || run.State.Final()) {
-		form.Effect, form.Problem = "", words.Sentence(err.Error())
-	}
-	form.Digest = form.Effect
-	return form, nil
 }
 
 // commandRun gives a run a command, if that still has the effect that the operator has seen.
 func (d *Dashboard) commandRun(ctx context.Context, caller api.Caller, f url.Values) error {
 	form, err := d.commandForm(ctx, f)
-	if err = cmp.Or(err, checkReason(form.Reason, false)); err != nil {
+	if err != nil {
 		return err
 	}
 	if form.Digest == "" || form.Digest != f.Get(paramEffect) {
@@ -432,5 +464,5 @@ func (d *Dashboard) commandRun(ctx context.Context, caller api.Caller, f url.Val
 	if !slices.Equal(f[paramConfirm], form.Confirm) {
 		return errNotConfirmed
 	}
-	return d.backend.CommandPlan(ctx, plan.Command{Run: f.Get(paramRun), Action: f.Get(paramAction), Author: caller.Author, Reason: form.Reason})
+	return d.sendCommand(ctx, caller, f.Get(paramRun), plan.GroupCommand{Action: f.Get(paramAction), Reason: form.Reason})
 }

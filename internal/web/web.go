@@ -23,7 +23,6 @@ type Backend interface {
 	api.OrderBackend
 	api.EventBackend
 	api.PlanBackend
-	api.GroupBackend
 	api.DrillBackend
 	BackupBackend
 	Replication(ctx context.Context) ([]replication.Status, error)

@@ -29,7 +29,6 @@ type fixed struct {
 	api.OrderBackend
 	api.EventBackend
 	api.PlanBackend
-	api.GroupBackend
 	api.DrillBackend
 	BackupBackend
 	status   api.Status
