@@ -70,7 +70,8 @@ func (x *execution) turn(s Step, runs []Run) Condition {
 
 // groupIsReady lets a planned run change nothing until all runs of its group have passed their step check.
 func (r *Run) groupIsReady(s Step, runs []Run) Condition {
-	if r.Group == nil || !r.Planned() || !r.Blocked.IsZero() || !r.Promoting.IsZero() {
+	changesBegun := !r.Blocked.IsZero() || !r.Promoting.IsZero()
+	if r.Group == nil || !r.Planned() || changesBegun {
 		return Condition{Met: true}
 	}
 	checking := slices.Clone(r.Group.Plans)
@@ -117,7 +118,9 @@ func (x *execution) nodesAreFree(runs []Run) Condition {
 	for i := range runs {
 		o := &runs[i]
 		ahead := !o.Blocked.IsZero() || slices.Index(r.Group.Plans, o.Plan) < slices.Index(r.Group.Plans, r.Plan)
-		if o.groupID() == r.Group.ID && o.ID != r.ID && ahead && o.State == Running && len(o.Awaits) == 0 && !o.passed(StepSync) {
+		sibling := o.groupID() == r.Group.ID && o.ID != r.ID
+		needsNodes := o.State == Running && len(o.Awaits) == 0 && !o.passed(StepSync)
+		if sibling && ahead && needsNodes {
 			for _, node := range nodesOf(o) {
 				taken[node]++
 			}
@@ -140,7 +143,12 @@ func (x *execution) laterWaits(ctx context.Context) (list []string) {
 	}
 	all, _ := readRecords(ctx, x.cluster) // fails only while the node stops
 	for _, name := range x.plan.After {
-		if o, needed := x.run.predecessor(name, all.runs); needed && o != nil && !o.verified() && (o.Group == nil || o.Group.ID != x.run.groupID()) {
+		o, needed := x.run.predecessor(name, all.runs)
+		if !needed || o == nil {
+			continue
+		}
+		sameGroup := o.Group != nil && o.Group.ID == x.run.groupID()
+		if !o.verified() && !sameGroup {
 			list = append(list, fmt.Sprintf("the step start waits until %s has passed verify, which is %s", o.ID, o.State))
 		}
 	}
@@ -154,10 +162,12 @@ func (r *Run) awaitPlans(plans []string, runs []Run, state string, reached func(
 	var moving, ended []string
 	for _, name := range plans {
 		switch o, needed := r.predecessor(name, runs); {
-		case !needed, slices.Contains(r.NotAwaited, name), o != nil && r.sameDirection(o) && !o.undone() && reached(o):
+		case !needed, slices.Contains(r.NotAwaited, name):
 			continue
 		case o == nil:
 			ended = append(ended, fmt.Sprintf("%s must have %s, but its run in %s has not started", name, state, r.Group.ID))
+		case r.sameDirection(o) && !o.undone() && reached(o):
+			continue
 		case o.State.Final() || !r.sameDirection(o):
 			ended = append(ended, fmt.Sprintf("%s must have %s, but its %s %s is %s", name, state, o.Verb(), o.ID, o.State))
 			c.futile = r.Planned() && r.Promoting.IsZero()
@@ -184,17 +194,28 @@ func (r *Run) predecessor(plan string, runs []Run) (newest *Run, needed bool) {
 		if o.Plan != plan {
 			continue
 		}
+		admitted := o.State != Requested && o.State != Rejected
 		if together && o.groupID() == r.Group.ID {
 			sibling = o
-		} else if o.State != Requested && o.State != Rejected && (newest == nil || !o.Started.Before(newest.Started)) {
+		} else if admitted && (newest == nil || !o.Started.Before(newest.Started)) {
 			newest = o
 		}
 	}
 	if !together {
-		return newest, newest != nil && (slices.Contains(r.Awaits, plan) || !newest.State.Final() && r.sameDirection(newest) && (r.Planned() || !newest.Planned()))
+		if newest == nil {
+			return nil, false
+		}
+		underWay := !newest.State.Final() && r.sameDirection(newest)
+		moreUrgent := !r.Planned() && newest.Planned()
+		return newest, slices.Contains(r.Awaits, plan) || underWay && !moreUrgent
+	}
+	if sibling == nil || newest == nil {
+		return sibling, true
 	}
 	// The sibling may be rejected because an earlier run of its plan has not ended.
-	if sibling != nil && newest != nil && sibling.State.Final() && !sibling.verified() && (newest.Started.After(sibling.Started) || !newest.State.Final()) {
+	siblingFailed := sibling.State.Final() && !sibling.verified()
+	superseded := newest.Started.After(sibling.Started) || !newest.State.Final()
+	if siblingFailed && superseded {
 		return newest, true
 	}
 	return sibling, true

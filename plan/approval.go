@@ -225,7 +225,11 @@ func (r *Runner) RecordBypass(ctx context.Context, author, reason, subject strin
 func (r *Runner) recordBypassOnce(ctx context.Context, c Command, subject string) error {
 	all, err := readRecords(ctx, r.cluster)
 	same := func(b Bypass) bool {
-		return b.Subject == subject && b.entry.Author == c.Author && b.entry.Stamp.Node == r.config().Node && time.Since(b.At) < time.Minute
+		if b.Subject != subject {
+			return false
+		}
+		sameOrigin := b.entry.Author == c.Author && b.entry.Stamp.Node == r.config().Node
+		return sameOrigin && time.Since(b.At) < time.Minute
 	}
 	if err != nil || slices.ContainsFunc(all.bypasses, same) {
 		return err

@@ -34,9 +34,10 @@ func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (R
 		return run, err
 	}
 	for _, other := range all.requested {
+		ungrouped := run.Group == nil && other.Group == nil
 		switch {
 		case all.isAborted(other):
-		case run.invocation() == other.invocation() && run.DataLoss == other.DataLoss && run.Group == nil && other.Group == nil:
+		case run.invocation() == other.invocation() && run.DataLoss == other.DataLoss && ungrouped:
 			return other, nil
 		case run.Author == other.Author && run.sameObject(other.Request):
 			if err := r.Command(ctx, Command{Run: other.ID, Action: "abort", Author: run.Author, Reason: "replaced by " + run.ID}); err != nil {
@@ -95,7 +96,8 @@ func (r *Runner) attend(ctx context.Context, run Run, all records, recently bool
 	approvals := all.approvalsOf(&run, cfg, time.Now())
 	approved := counted.accept(approvals)
 	state, problem := all.endOfRequest(run, cfg, len(approvals) > 0)
-	if settling || recently && !approved && state == Requested {
+	awaitsApprovals := !approved && state == Requested
+	if settling || recently && awaitsApprovals {
 		return false
 	}
 	status, err := r.cluster.State(ctx)
@@ -132,7 +134,8 @@ func (r records) endOfRequest(run Run, cfg Config, hasApprovals bool) (State, st
 	plan := cfg.planOf(run.Request)
 	later := slices.IndexFunc(r.runs, func(o Run) bool {
 		began := len(o.Steps) > 0 && o.State != Rejected || !o.State.Final()
-		return began && o.Database == "" && o.Started.After(run.LastStart) && plan != nil && plan.shares(cfg.planOf(o.Request))
+		laterPlanRun := began && o.Database == "" && o.Started.After(run.LastStart)
+		return laterPlanRun && plan != nil && plan.shares(cfg.planOf(o.Request))
 	})
 	switch c, given := r.newCommand(run); {
 	case given && c.Action == "abort":

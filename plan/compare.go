@@ -81,7 +81,8 @@ func (all *comparisons) ensure(ctx context.Context, plan, run string, databases 
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if c := all.byPlan[plan]; c != nil {
-		outdated := run == "" && !c.ended.IsZero() && (c.fetched || time.Since(c.ended) > comparisonFresh)
+		endedDryRun := run == "" && !c.ended.IsZero()
+		outdated := endedDryRun && (c.fetched || time.Since(c.ended) > comparisonFresh)
 		if c.run == run && c.to == to && !outdated {
 			c.asked = time.Now()
 			return c
@@ -153,7 +154,11 @@ func (all *comparisons) snapshot(c *comparison) (now comparison) {
 func (c *comparison) mayRun(stored records) bool {
 	if c.run != "" {
 		run, err := stored.find(c.run)
-		return err == nil && run.Step == StepCheck && !run.State.Final() && run.State != RollingBack
+		if err != nil {
+			return false
+		}
+		stopped := run.State.Final() || run.State == RollingBack
+		return run.Step == StepCheck && !stopped
 	}
 	return time.Since(c.asked) < comparisonFresh &&
 		!slices.ContainsFunc(stored.open(), func(run Run) bool { return run.Step != StepProtect && overlap(run.Databases, c.databases) })
@@ -277,5 +282,7 @@ func (f *Forecast) add(a findings) {
 // onlyCompares reports whether a run may be comparing, which can take hours. It has changed nothing yet.
 func (r *Run) onlyCompares(cfg Config) bool {
 	plan := cfg.planOf(r.Request)
-	return plan != nil && plan.Compare && r.Planned() && r.Step == StepCheck && r.Blocked.IsZero()
+	compares := plan != nil && plan.Compare && r.Planned()
+	unchanged := r.Step == StepCheck && r.Blocked.IsZero()
+	return compares && unchanged
 }

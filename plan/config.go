@@ -92,7 +92,10 @@ func (p *Plan) Shares(o Plan) bool { return p.shares(&o) }
 
 // shares reports whether two plans move the same service, database or recovery points. o may be nil.
 func (p *Plan) shares(o *Plan) bool {
-	return o != nil && (overlap(p.Services, o.Services) || overlap(p.databaseNames(), o.databaseNames()) || overlap(p.restorableNames(), o.restorableNames()))
+	if o == nil {
+		return false
+	}
+	return overlap(p.Services, o.Services) || overlap(p.databaseNames(), o.databaseNames()) || overlap(p.restorableNames(), o.restorableNames())
 }
 
 func overlap[T comparable](a, b []T) bool {

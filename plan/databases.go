@@ -132,7 +132,9 @@ func (r *databases) inspect(ctx context.Context) (records, error) {
 // that are not at the target, and a target whose data a restore is going to replace.
 func (r *databases) outside() []*member {
 	return slices.DeleteFunc(slices.Clone(r.members.list), func(m *member) bool {
-		return m.Site == r.run.To && !r.awaitsRestore(m) || r.handedOver(m.Database) || m.spare && m.Down()
+		keptTarget := m.Site == r.run.To && !r.awaitsRestore(m)
+		downSpare := m.spare && m.Down() // see markSpares
+		return keptTarget || r.handedOver(m.Database) || downSpare
 	})
 }
 

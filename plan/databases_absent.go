@@ -51,7 +51,8 @@ func (r *databases) askForAbsent(all records) *Condition {
 func (r *databases) sessionsRemain() string {
 	// The lock of a restored server is new after each restore, and says nothing about earlier owners.
 	since := r.members.lockedSince(func(m *member) bool { return m.Site == r.run.To && r.run.restoresDatabase(m.Database.Name) })
-	if since.IsZero() && len(r.run.Restores) > 0 && (r.run.Term > 1 || len(r.run.Replaces) > 0) {
+	hadPredecessor := r.run.Term > 1 || len(r.run.Replaces) > 0 // an earlier owner or run
+	if since.IsZero() && len(r.run.Restores) > 0 && hadPredecessor {
 		since = r.began
 	}
 	if wait := time.Until(since.Add(lockExpiry)); wait > 0 {

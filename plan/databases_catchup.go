@@ -76,7 +76,8 @@ func (s replicaSet) donors(ctx context.Context, all records) (list []*donor, war
 	replaced := slices.Concat(last.Replaced, last.Diverged) // their logs are those of an earlier primary
 	source, _ := s.source(replaced...)
 	for _, m := range s.others {
-		if m != source && !m.Is(database.Replica) || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {
+		sourceOrReplica := m == source || m.Is(database.Replica)
+		if !sourceOrReplica || slices.Contains(replaced, m.Site) || !ahead(m.position(), s.target.position()) {
 			continue
 		}
 		if err := m.diverged(ctx, s.target); err != nil {
@@ -177,7 +178,8 @@ func (u *catchUp) choose(ctx context.Context, s replicaSet, all records, confirm
 		}
 	}
 	u.warnings = words.Each(u.warnings, func(w words.Message) words.Message { return w.Of("Warning") })
-	u.chosen = confirmed == "" || listed || len(u.warnings) == 0 || time.Since(u.began) > catchUpTimeout
+	donorMissing := confirmed != "" && !listed && len(u.warnings) > 0
+	u.chosen = !donorMissing || time.Since(u.began) > catchUpTimeout
 }
 
 // next returns the donor for which the run waits, or nil. It drops the donors without progress.
@@ -226,7 +228,10 @@ func (r *databases) catchUp(ctx context.Context) (failed error) {
 			failed = errors.Join(failed, s.target.Session.Unblock(ctx))
 		}
 		u := r.catchUps[s.Name]
-		if _, reason := r.behind(s); u == nil || !u.chosen || !reason.IsZero() && !u.fed() || !s.target.Is(database.Replica) {
+		_, reason := r.behind(s)
+		chosen := u != nil && u.chosen
+		appliesOwnLog := !reason.IsZero() && !u.fed()
+		if !chosen || appliesOwnLog || !s.target.Is(database.Replica) {
 			continue
 		}
 		if d := u.next(s.target, min(catchUpLimit, r.plan.Timeout/2)); mustDiscard(s.target, d) {

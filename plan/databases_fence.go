@@ -76,7 +76,8 @@ func (r *databases) withFailedFences(c Condition) Condition {
 // fenceAlarms returns an alarm for each member whose fence has failed in this run for some time.
 func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
 	step := r.record(StepFence)
-	if r.Step != StepFence || r.State == RollingBack || step == nil || now.Sub(step.Started) < replicaset.FenceAlarmDelay {
+	fencing := r.Step == StepFence && r.State != RollingBack && step != nil
+	if !fencing || now.Sub(step.Started) < replicaset.FenceAlarmDelay {
 		return nil
 	}
 	var list []policy.AlarmStatus
@@ -168,12 +169,12 @@ func (r *databases) reopen(ctx context.Context) Condition {
 	defer r.unlockPairs() // an automatic failover may be needed before the next attempt
 	var closed Question
 	for _, s := range r.sets {
+		opened := s.target.Open() && !s.restored
 		// An earlier owner may have opened it after an automatic failover. The guard fences it.
-		awaitsFence := !s.paired() && !s.restored && s.target.Open() && s.target.replaced(all)
+		awaitsFence := !s.paired() && opened && s.target.replaced(all)
 		if r.run.overtaken(s.Database, all.primaries[s.Name]) && !awaitsFence {
 			continue
 		}
-		opened := s.target.Open() && !s.restored
 		if opened || all.promoting(s.Name, r.run.To) || r.promotedWithoutRecord(s, all) {
 			return Condition{Text: fmt.Sprintf("the promotion of %s has started", s.target)}
 		}

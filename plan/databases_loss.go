@@ -30,7 +30,8 @@ func (l RealLoss) String() string {
 func (r *databases) measureLoss(ctx context.Context, m, primary *member) {
 	all, err := readRecords(ctx, r.cluster)
 	run, replaced := all.replacedBy(m.instance())
-	if err != nil || !replaced || !m.Is(database.Primary) || m.rejoin.Rebuilt {
+	hasOldLog := m.Is(database.Primary) && !m.rejoin.Rebuilt
+	if err != nil || !replaced || !hasOldLog {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
@@ -69,12 +70,15 @@ func (r records) replacedBy(m Instance) (id string, found bool) {
 	})
 	missedRun := false // the member was lost before an earlier unplanned run
 	for _, earlier := range r.runs {
-		if earlier.Started.Before(run.Started) && earlier.promoted() && earlier.To != run.To && slices.Contains(earlier.Databases, m.Object) {
+		promotedElsewhere := earlier.promoted() && earlier.To != run.To && slices.Contains(earlier.Databases, m.Object)
+		if earlier.Started.Before(run.Started) && promotedElsewhere {
 			missedRun = !earlier.Planned() && earlier.To != m.Site
 		}
 	}
 	restored := slices.ContainsFunc(run.Restores, func(s Restore) bool { return s.Database == m.Object })
-	return run.ID, err == nil && !run.Planned() && !restored && !reopened && !missedRun && slices.Contains(run.From, m.Site)
+	failedOver := err == nil && !run.Planned() && slices.Contains(run.From, m.Site)
+	logsPartElsewhere := restored || reopened || missedRun
+	return run.ID, failedOver && !logsPartElsewhere
 }
 
 // withRealLosses returns the runs, each with its own real losses. A later run may have found them.

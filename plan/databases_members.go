@@ -157,7 +157,8 @@ func (a *members) refresh(ctx context.Context, read func(replicaset.Session, con
 func (a *members) takeLocks(ctx context.Context) error {
 	taken := false
 	for _, m := range a.list {
-		if a.permitted == nil || m.Session == nil || !m.Locked.IsZero() || !a.needsLock(m) {
+		lockable := a.permitted != nil && m.Session != nil && m.Locked.IsZero()
+		if !lockable || !a.needsLock(m) {
 			continue
 		}
 		err := m.Lock(ctx)

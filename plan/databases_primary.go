@@ -44,7 +44,8 @@ func (r records) unprotected(cfg Config, fenced func(database string) policy.Sit
 		p := r.primaries[name]
 		p.Replaced = p.MissingReplicas(database.Find(cfg.Databases(), name))
 		run, err := r.find(p.Run)
-		if len(p.Replaced) == 0 || err != nil || run.Moved.IsZero() || run.Database != "" { // a pair has alarms of its own
+		movedByPlan := err == nil && !run.Moved.IsZero() && run.Database == "" // a pair has alarms of its own
+		if len(p.Replaced) == 0 || !movedByPlan {
 			continue
 		}
 		fault := policy.Fault{

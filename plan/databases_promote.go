@@ -37,13 +37,16 @@ func (r *databases) checkSynced(ctx context.Context) Condition {
 		}
 		position, reason := r.behind(s)
 		arrived := reason.IsZero()
-		if source, err := s.source(); err == nil && source.reverted && r.run.Planned() && !arrived {
+		source, err := s.source()
+		sourceReverted := err == nil && source.reverted
+		if sourceReverted && r.run.Planned() && !arrived {
 			c := failing(reason, "")
 			c.futile = true
 			return c
 		}
+		mayCatchUp := !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s)
 		// The wait for the log of a donor has limits, unlike that for the target's own log.
-		if !r.run.Planned() && s.target.Is(database.Replica) && !r.complete(s) && (arrived || r.catchUps[s.Name].fed()) {
+		if mayCatchUp && (arrived || r.catchUps[s.Name].fed()) {
 			catchUps = append(catchUps, r.checkCaughtUp(ctx, s))
 		} else if !arrived {
 			behind, progressed = append(behind, reason), r.progress.applies(s.target, StepSync, position) || progressed
@@ -266,7 +269,8 @@ func (r *databases) repoint(ctx context.Context, s replicaSet) {
 // A target whose upstream is lost follows the source, which an automatic failover may have changed.
 func (r *databases) breakCycle(ctx context.Context, s replicaSet) (failed error) {
 	source, err := s.source()
-	if err != nil || !r.run.Planned() || s.target.follows(source) || source.reverted {
+	sourceIntact := err == nil && !source.reverted
+	if !sourceIntact || !r.run.Planned() || s.target.follows(source) {
 		return nil
 	}
 	followsFormer := slices.ContainsFunc(s.others, func(m *member) bool { return m.superseded && s.target.follows(m) })

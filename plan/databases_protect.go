@@ -91,7 +91,11 @@ func (r *databases) protect(ctx context.Context) error {
 	for _, s := range r.sets {
 		for _, m := range s.others {
 			switch {
-			case s.paired(), m.RestoreOnly, s.target.Err != nil, s.target.reverted && !s.restored, !m.rejoinDue(), m.follows(s.target), r.kept(m):
+			case s.paired(), m.RestoreOnly:
+			case s.target.Err != nil:
+			case s.target.reverted && !s.restored: // m may have commits that the target has lost
+			case !m.rejoinDue(), m.follows(s.target):
+			case r.kept(m): // only m has some transactions
 			case !r.mayReplace(ctx, m, s.target):
 			case m.needsRebuild:
 				r.rebuild(ctx, m, s.target)

@@ -51,7 +51,9 @@ func (r *databases) assessRestored(ctx context.Context, s replicaSet, all record
 // awaitsRestore reports whether a member at the target serves data that the run is going to replace. A member that
 // does not answer needs no confirmation: the node that restores stops it before any other server is opened.
 func (r *databases) awaitsRestore(m *member) bool {
-	serves := m.Err == nil && m.State.Role != database.Replica || m.Refuses() && r.run.inPlace()
+	nonReplica := m.Err == nil && m.State.Role != database.Replica
+	mayServe := m.Refuses() && r.run.inPlace()
+	serves := nonReplica || mayServe
 	return r.run.restoresDatabase(m.Database.Name) && !r.run.installs() && serves
 }
 
@@ -82,7 +84,8 @@ func (r *databases) checkFenceStep(ctx context.Context) Condition {
 	c.restores = slices.Clone(r.run.Restores)
 	for _, s := range r.sets {
 		i := slices.IndexFunc(c.restores, func(x Restore) bool { return x.Database == s.Name })
-		if i >= 0 && r.run.inPlace() && s.target.Err != nil && !s.target.Refuses() {
+		targetUnreachable := s.target.Err != nil && !s.target.Refuses()
+		if i >= 0 && r.run.inPlace() && targetUnreachable {
 			c.remarks = append(c.remarks, fmt.Sprintf("%s is unreachable, so it is not checked: step promote stops it", s.target))
 		}
 		if i < 0 || !r.run.Planned() || c.restores[i].chosen() {
@@ -104,7 +107,9 @@ func (r *databases) passedFence(ctx context.Context) string {
 	defer cancel()
 	for _, s := range r.sets {
 		source, err := s.source()
-		if !s.restored || !r.run.Planned() || !r.run.Promoting.IsZero() || err != nil || source.Session == nil {
+		awaitsInstall := s.restored && r.run.Planned() && r.run.Promoting.IsZero()
+		searchable := err == nil && source.Session != nil
+		if !awaitsInstall || !searchable {
 			continue
 		}
 		if found, err := source.Session.ErrantSince(ctx, r.run.restoreOf(s.Name).Reached); err != nil {
@@ -119,7 +124,8 @@ func (r *databases) passedFence(ctx context.Context) string {
 // downBeforeFence reports whether a restored target has been down since before the fence, so that a rollback has
 // nothing to open there.
 func (r *databases) downBeforeFence(s replicaSet) bool {
-	return s.restored && r.run.inPlace() && s.target.Down() && r.downBefore(s.target, r.run.Blocked)
+	restoredInPlace := s.restored && r.run.inPlace()
+	return restoredInPlace && s.target.Down() && r.downBefore(s.target, r.run.Blocked)
 }
 
 // downBefore reports whether the measurements show that a member has been down since before a time.
@@ -175,7 +181,9 @@ func (r *databases) markSpares(ctx context.Context, all records) {
 			}
 		}
 		seen := slices.ContainsFunc(status.Members, func(n policy.MemberStatus) bool { return n.Site == m.Site && n.Reachable })
-		m.spare = seen && !siteLost(status, m.Site) && primary != "" && primary != m.Site && m.Site != r.run.To
+		siteReachable := seen && !siteLost(status, m.Site)
+		primaryElsewhere := primary != "" && primary != m.Site
+		m.spare = siteReachable && primaryElsewhere && m.Site != r.run.To
 	}
 }
 
@@ -186,7 +194,8 @@ func (r *databases) checkIdle(ctx context.Context, s replicaSet, m *member) []wo
 		return only(m.String() + " accepts writes")
 	}
 	source := r.run.Planned() && m.Is(database.Primary) && slices.Contains(r.run.From, m.Site)
-	if source && !slices.Contains(r.searched, s.Name) && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
+	unsearched := source && !slices.Contains(r.searched, s.Name)
+	if unsearched && !r.mayReplace(ctx, m, s.target) && !r.kept(m) {
 		return []words.Message{{Text: m.String() + " can't be searched", Error: fmt.Sprint(m.rejoin.Err)}}
 	}
 	return nil

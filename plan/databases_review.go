@@ -37,7 +37,8 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 		events[i] = scheduled
 	}
 	enabled, unknown := r.eventsToMove(events[0], events[1])
-	if len(enabled) > 0 && !events[0].Scheduler && (source == nil || events[1].Scheduler) {
+	mayRunAtSource := source == nil || events[1].Scheduler
+	if len(enabled) > 0 && !events[0].Scheduler && mayRunAtSource {
 		obstacles = append(obstacles, words.NewObstacle(fmt.Sprintf("%s would not run the scheduled events %s", s.target, firstNames(enabled)), "set event_scheduler = ON in its configuration, and with SET GLOBAL"))
 	}
 	if len(unknown) > 0 {

@@ -192,7 +192,8 @@ func (d Drain) AwaitClaims(ctx context.Context, switches []policy.Switch) string
 		left = slices.DeleteFunc(left, func(db Placement) bool {
 			primary := findLag(measured, db.Name).Member(string(db.Primary))
 			fresh := primary.Known() && primary.Age < time.Since(start)
-			return fresh && primary.Role == database.Primary && primary.Required == 0 && d.Claimed(db.Name) == db.Primary
+			runsAlone := primary.Role == database.Primary && primary.Required == 0
+			return fresh && runsAlone && d.Claimed(db.Name) == db.Primary
 		})
 	}
 	waiting := words.Each(left, func(db Placement) string {

@@ -132,7 +132,8 @@ func (d *DrillRecord) Earlier() bool { return !d.Time.IsZero() || !d.AsOf.IsZero
 // Rehearses reports whether a run is a drill that counts for the alarms, the schedule and the estimates of a plan. An
 // earlier state proves nothing about the latest, and any node with the role replicate can sign a record of its own.
 func (r *Run) Rehearses(plan string) bool {
-	return r.Plan == plan && r.Drill != nil && !r.Drill.Earlier() && !r.Drill.Foreign
+	drillOfPlan := r.Plan == plan && r.Drill != nil
+	return drillOfPlan && !r.Drill.Earlier() && !r.Drill.Foreign
 }
 
 // LastDrill returns the newest drill that rehearses a plan and has passed or failed, or nil. drills are sorted

@@ -117,7 +117,8 @@ func (m *Machine) TakeOver(node policy.NodeID) {
 	if !m.Promoting.IsZero() {
 		first = max(first, m.position(StepPromote))
 	}
-	if m.State == Running && m.position(m.Step) > first && (!m.handsOver || m.Moved.IsZero()) {
+	handedOver := m.handsOver && !m.Moved.IsZero()
+	if m.State == Running && m.position(m.Step) > first && !handedOver {
 		m.Step, m.Awaits = m.Sequence[first], nil
 	}
 }
@@ -162,7 +163,8 @@ func (m *Machine) pauseFor(reasons ...words.Message) {
 
 func (m *Machine) overtaken(reasons []words.Message, now time.Time) {
 	awaitsOperator := m.State == Paused && m.targetMayBeOpen() // see reject
-	if m.Promoting.IsZero() && (m.State == Running || m.State == Paused) && !awaitsOperator {
+	active := m.State == Running || m.State == Paused
+	if m.Promoting.IsZero() && active && !awaitsOperator {
 		m.rollBack(reasons, now)
 	}
 }
@@ -334,7 +336,9 @@ func (m *Machine) wait(now time.Time) {
 		longest = copyPause
 	}
 	growth := m.pause
-	if len(m.Restores) > 0 && (m.Step == StepSync || m.Step == StepPromote) || len(m.RestoredMachines()) > 0 && (m.Step == StepFence || m.Step == StepStart) {
+	awaitsRestores := (m.Step == StepSync || m.Step == StepPromote) && len(m.Restores) > 0
+	awaitsMachines := (m.Step == StepFence || m.Step == StepStart) && len(m.RestoredMachines()) > 0
+	if awaitsRestores || awaitsMachines {
 		growth /= 32
 	} else if m.Planned() && (m.Step == StepPrepare || m.Step == StepSync) {
 		growth /= 8
@@ -431,7 +435,9 @@ func (m *Machine) Reverted(c Condition, now time.Time) {
 
 // Permits returns an error if a command has no effect on the run in its current state.
 func (r *Run) Permits(c Command) error {
-	skippable := r.State != RollingBack && (r.Step == StepStart || r.Step == StepVerify || len(r.Awaits) > 0)
+	optionalWait := r.Step == StepStart || r.Step == StepVerify || len(r.Awaits) > 0
+	skippable := r.State != RollingBack && optionalWait
+	tooLateToAbort := !r.Promoting.IsZero() && r.Step != StepProtect
 	answers := r.Question != nil && c.Question != nil && c.Question.answers(*r.Question)
 	switch {
 	case r.State.Final():
@@ -453,7 +459,7 @@ func (r *Run) Permits(c Command) error {
 		return fmt.Errorf("run %s has left step %s, so an abort has another effect by now", r.ID, c.Step)
 	case c.Action == "abort" && r.State == RollingBack:
 		return fmt.Errorf("run %s is already being rolled back", r.ID)
-	case c.Action == "abort" && !r.Promoting.IsZero() && r.Step != StepProtect && !answers:
+	case c.Action == "abort" && tooLateToAbort && !answers:
 		return fmt.Errorf("run %s can't be rolled back, because the promotion at %s has started: to return, run %s", r.ID, r.To, r.back())
 	}
 	return nil
@@ -462,7 +468,8 @@ func (r *Run) Permits(c Command) error {
 // Approved confirms the question if these approvals are enough. It rejects a run that a node without the
 // rule has started.
 func (m *Machine) Approved(approvals []Approval, now time.Time) {
-	if m.State == Running && m.Step == StepCheck && len(m.Steps)+len(m.Confirmed) == 0 && m.needsApprovals(m.plan) {
+	justStarted := m.State == Running && m.Step == StepCheck && len(m.Steps)+len(m.Confirmed) == 0
+	if justStarted && m.needsApprovals(m.plan) {
 		m.reject(only("it was started without the approvals that its plan needs: install the same file and release on all nodes"), now)
 	}
 	if m.accept(approvals) {

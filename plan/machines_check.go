@@ -95,7 +95,8 @@ func (x *execution) newGuest(ctx context.Context, d replication.Dataset, all rec
 	runs := slices.ContainsFunc(x.cluster.Guests(), func(r fencer.Status) bool {
 		return r.Dataset == d.Name && r.Node == at.Node && r.State == machine.Running
 	})
-	return g, installed && (s.Guest.Booted || started || runs)
+	hasRun := s.Guest.Booted || started || runs
+	return g, installed && hasRun
 }
 
 // startsAll reports whether an operator has skipped the step start. The machines then start without an order.

@@ -81,6 +81,7 @@ func (m *machines) hosts(s *Restore, status policy.Status, reports []fencer.Stat
 		}
 		i := slices.IndexFunc(reports, func(r fencer.Status) bool { return r.Dataset == s.Dataset && r.Node == node })
 		silent := silentHost{node, Statement{Instance: Instance{s.Dataset, n.Site}}}
+		toldToStop := i >= 0 && reports[i].Run == m.run.ID && reports[i].Do == fencer.Pause
 		switch {
 		case !n.Reachable && n.Since.IsZero():
 			silent.Role = node + " is unreachable"
@@ -92,7 +93,7 @@ func (m *machines) hosts(s *Restore, status policy.Status, reports []fencer.Stat
 			silent.Role = node + ": " + reports[i].Error
 		case reports[i].Namesake:
 			silent.Role = node + " runs a machine of that name"
-		case reports[i].Run == m.run.ID && reports[i].Do == fencer.Pause && !reports[i].Stopped && reports[i].Error != "":
+		case toldToStop && !reports[i].Stopped && reports[i].Error != "":
 			silent.Role = node + " can't stop it: " + reports[i].Error // as when its storage hangs
 		default:
 			h.answering = append(h.answering, reports[i])

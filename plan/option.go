@@ -43,11 +43,15 @@ func (r *Run) Options() []Option {
 		return list
 	}
 	add(Command{Action: "abort"}, "pharos plan abort "+r.ID, "undo all steps")
-	halfPromoted := r.Step == StepPromote && (r.State == Paused || r.Database != "") && len(r.Databases)+len(r.Restores) > 0
-	moved := r.Step == StepStart && r.promoted() || r.Step == StepVerify || r.Step == StepRedirect || halfPromoted
+	hasData := len(r.Databases)+len(r.Restores) > 0
+	haltedInPromote := r.Step == StepPromote && (r.State == Paused || r.Database != "")
+	halfPromoted := haltedInPromote && hasData
+	startsAfterPromotion := r.Step == StepStart && r.promoted()
+	pastPromotion := startsAfterPromotion || r.Step == StepVerify || r.Step == StepRedirect
+	moved := pastPromotion || halfPromoted
 	if moved && !r.State.Final() {
 		effect := "move everything back"
-		if len(r.Databases)+len(r.Restores) > 0 {
+		if hasData {
 			effect = fmt.Sprintf("return, without the changes made at %s since the promotion", r.To)
 		}
 		list = append(list, Option{r.back(), effect})

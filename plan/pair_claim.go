@@ -62,9 +62,14 @@ func (r *databases) claimTarget(ctx context.Context, m *member) error {
 // again then starts the rollback. It does nothing if the target may have been promoted.
 func (r *databases) withdraw(ctx context.Context, s replicaSet) error {
 	all, err := r.inspect(ctx)
-	source, last := s.partner(), all.primaries[s.Name]
-	if err != nil || !source.Is(database.Primary) || s.target.Is(database.Primary) || last.Run != "" && r.run.overtaken(s.Database, last) {
+	if err != nil {
 		return err
+	}
+	source, last := s.partner(), all.primaries[s.Name]
+	rolesUnchanged := source.Is(database.Primary) && !s.target.Is(database.Primary)
+	overtakenByRun := last.Run != "" && r.run.overtaken(s.Database, last)
+	if !rolesUnchanged || overtakenByRun {
+		return nil
 	}
 	if source.reverted { // only the target has all acknowledged commits
 		return nil
@@ -72,7 +77,9 @@ func (r *databases) withdraw(ctx context.Context, s replicaSet) error {
 	now, err := r.cluster.Members.ReadRegister(ctx, s.Name)
 	// After QuietTime, a failover at an isolated target may have promoted it without a claim.
 	lost := s.target.Err != nil && time.Since(r.run.Blocked) < database.QuietTime-2*replicaset.RegisterTimeout
-	if err != nil || now.Site != source.Site || now.State != register.Claimed && !lost {
+	namesSource := err == nil && now.Site == source.Site
+	mayWithdraw := namesSource && (now.State == register.Claimed || lost)
+	if !mayWithdraw {
 		return err
 	}
 	if err := r.mayChange(ctx); err != nil {
@@ -90,5 +97,6 @@ func (r records) withdrawn(run *Run, p Plan) bool {
 	last := r.primaries[run.Database]
 	byWithdraw := last.Run == "" && last.Since.IsZero() // neither a run nor the voters have stored it
 	unfinished := run.switchesPair() && run.Moved.IsZero()
-	return unfinished && byWithdraw && last.Site != run.To && run.overtaken(&p.Databases[0], last)
+	namesOtherSite := byWithdraw && last.Site != run.To
+	return unfinished && namesOtherSite && run.overtaken(&p.Databases[0], last)
 }

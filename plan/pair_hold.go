@@ -117,7 +117,9 @@ func (r *databases) checkOwnFence(ctx context.Context) Condition {
 	for _, s := range r.sets {
 		source, err := s.source()
 		promotedByEarlierOwner := s.target.Is(database.Primary) && !s.restored
-		if err != nil || !s.Database.Paired(source.Site) || source.fencedHere || source.State.Writable || promotedByEarlierOwner {
+		pairedSource := err == nil && s.Database.Paired(source.Site)
+		foundFenced := pairedSource && !source.fencedHere && !source.State.Writable
+		if !foundFenced || promotedByEarlierOwner {
 			continue
 		}
 		status, err := r.cluster.State(ctx)

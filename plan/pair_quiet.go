@@ -33,7 +33,8 @@ func (q *quietPeriod) allows(err error) {
 // claimsAtOnce reports whether a failover may try its claim before the quiet period ends. If that finds no
 // majority, claimTarget waits after all. The step fence waits if it can, because an operator can still abort it.
 func (r *databases) claimsAtOnce(s replicaSet) bool {
-	return r.quiet.needless || s.partner().Err == nil && (!r.quiet.noMajority || r.run.Step == StepPromote)
+	worthTrying := !r.quiet.noMajority || r.run.Step == StepPromote
+	return r.quiet.needless || s.partner().Err == nil && worthTrying
 }
 
 // streams reports whether the target may be connected to its partner, which then counts as in sync.
@@ -54,8 +55,9 @@ func (s replicaSet) streamingRemedy() string {
 func (r *databases) quietEnd(s replicaSet) time.Time {
 	q, received, streams := &r.quiet, fmt.Sprint(s.target.State.Received), s.streams()
 	beforeSync := r.run.position(r.run.Step) < r.run.position(StepSync) // that step can copy from a third member
+	receivedMore := !q.began.IsZero() && beforeSync && received != q.received
 	switch {
-	case streams, q.streamed, !q.began.IsZero() && beforeSync && received != q.received:
+	case streams, q.streamed, receivedMore:
 		q.began = time.Now()
 	case q.began.IsZero():
 		q.began = s.quietSince(findLag(r.cluster.Lag(), s.Name))
@@ -71,8 +73,9 @@ func (r *databases) quietEnd(s replicaSet) time.Time {
 // or now if that is unknown. The errors of the partner are no proof alone: it may only reject new sessions.
 func (s replicaSet) quietSince(measured lag.Status) time.Time {
 	partner, target := measured.Member(string(s.partner().Site)), measured.Member(string(s.target.Site))
+	partnerFails := !partner.Known() && partner.Reason != lag.NotMeasured && !partner.Since.IsZero()
 	switch {
-	case partner.Known(), partner.Reason == lag.NotMeasured, partner.Since.IsZero(), target.Disconnected.IsZero():
+	case !partnerFails, target.Disconnected.IsZero():
 		return time.Now()
 	case target.Disconnected.After(partner.Since):
 		return target.Disconnected

@@ -74,7 +74,8 @@ func (r *databases) assessPair(ctx context.Context, s replicaSet, all records, a
 	partner := s.partner()
 	if !r.run.Planned() { // a repeated failover gives up the data of a former primary, ends the waiting, or permits more rebuilds
 		former := slices.ContainsFunc(s.others, func(m *member) bool { return m.Is(database.Primary) })
-		a.elsewhere = a.elsewhere || former || s.waitsInVain() || len(all.primaries[s.Name].Diverged) > 0
+		hasOldData := former || len(all.primaries[s.Name].Diverged) > 0
+		a.elsewhere = a.elsewhere || hasOldData || s.waitsInVain()
 	}
 	if s.Failover.NeverAlone && !partner.Is(database.Replica) {
 		a.warnings = append(a.warnings, fmt.Sprintf("commits at %s will wait until %s is its replica (without_replica: wait)", r.run.To, partner.Site))

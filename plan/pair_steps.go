@@ -116,7 +116,10 @@ func (r *databases) search(ctx context.Context, s replicaSet) {
 	for _, m := range s.others {
 		done := slices.Contains(r.searched, s.Name) || measured(slices.Concat(r.run.RealLosses, r.losses), m.instance())
 		earlier := m.RestoreOnly && !slices.Contains(r.run.From, m.Site)
-		if r.run.promoted() && s.target.Is(database.Primary) && m.Is(database.Primary) && !m.State.Writable && !done && !earlier {
+		targetPromoted := r.run.promoted() && s.target.Is(database.Primary)
+		fencedPrimary := m.Is(database.Primary) && !m.State.Writable
+		due := !done && !earlier
+		if targetPromoted && fencedPrimary && due {
 			r.mayReplace(ctx, m, s.target)
 		}
 	}
@@ -135,7 +138,9 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	var missing []words.Message
 	partner := s.partner()
 	for _, m := range s.others {
-		if (m == partner || r.run.Database == "") && !m.RestoreOnly && !r.kept(m) && !m.follows(s.target) {
+		awaited := m == partner || r.run.Database == ""
+		mustFollow := awaited && !m.RestoreOnly && !r.kept(m)
+		if mustFollow && !m.follows(s.target) {
 			missing = append(missing, r.replicationProblem(m))
 		}
 	}

@@ -33,7 +33,8 @@ func (p *progress) advanced(t taskID, done int64, fails bool) bool {
 	}
 	before := p.tasks[t]
 	p.tasks[t] = taskProgress{done, max(before.most, done), before.failed || fails}
-	return done > before.most || done > before.last && !before.failed && !fails
+	neverFailed := !before.failed && !fails
+	return done > before.most || done > before.last && neverFailed
 }
 
 // ofCopy adds the progress of a job to the condition that waits for an order.
@@ -70,5 +71,9 @@ func (p *progress) applies(m *member, step Step, goal database.Position) bool {
 		goal = before.goal
 	}
 	p.replicas[replay{m.instance(), step}] = replayProgress{m.State.Applied, goal}
-	return known && !before.applied.Covers(m.State.Applied) && (goal == nil || !before.applied.Covers(goal))
+	if !known {
+		return false
+	}
+	appliedMore := !before.applied.Covers(m.State.Applied)
+	return appliedMore && (goal == nil || !before.applied.Covers(goal))
 }

@@ -107,7 +107,8 @@ func (r *Runner) launch(ctx context.Context, cfg Config, plan Plan, run Run, all
 // endsAnother reports whether a restore in place would end another run. It must ask its question first.
 func (r *Run) endsAnother(all records, cfg Config) bool {
 	competes := func(other Run) bool { return r.competes(&other, cfg) }
-	return r.inPlace() && !r.SkipApprovals && r.Group == nil && slices.ContainsFunc(all.runs, competes)
+	asksFirst := r.inPlace() && !r.SkipApprovals && r.Group == nil
+	return asksFirst && slices.ContainsFunc(all.runs, competes)
 }
 
 // assign sets the first owner of a run. It returns an error if there is none, or if another run must end before.
@@ -148,7 +149,10 @@ func (r *Runner) begin(ctx context.Context, cfg Config, plan Plan, run Run, all 
 // firstOwner returns the node that begins a run. A rescue does not need a node at the target, unless
 // it would declare that site lost.
 func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error) {
-	if p := c.planOf(run.Request); len(run.Restores) > 0 || run.inPlace() || p != nil && (p.Group != "" || len(p.After) > 0) { // a node with an older file or release may ignore the run
+	p := c.planOf(run.Request)
+	restoresData := len(run.Restores) > 0 || run.inPlace()
+	dependsOnPlans := p != nil && (p.Group != "" || len(p.After) > 0)
+	if restoresData || dependsOnPlans { // a node with an older file or release may ignore the run
 		if owner, err := c.withSameFile(status).owner(status, run.To); err == nil {
 			return owner, nil
 		}
@@ -295,10 +299,16 @@ func (r *Run) mayBegin(all records, cfg Config) error {
 // competes reports whether another run has not ended, and moves the same services or databases. A run
 // within a pair leaves a plan alone that only has to finish its copies or its rollback. So does a restore of other data.
 func (r *Run) competes(other *Run, cfg Config) bool {
-	finishes := r.Database != "" && other.Database == "" && (!other.Moved.IsZero() || other.State == RollingBack)
-	beside := r.Dataset != "" && !other.Moved.IsZero() && !overlap(r.Databases, other.Databases) && !slices.Contains(other.restoredNames(), r.Dataset)
+	otherMoved := !other.Moved.IsZero()
+	pairAndPlan := r.Database != "" && other.Database == ""
+	finishes := pairAndPlan && (otherMoved || other.State == RollingBack)
+	otherData := r.Dataset != "" && !overlap(r.Databases, other.Databases) && !slices.Contains(other.restoredNames(), r.Dataset)
+	beside := otherData && otherMoved
 	plan := cfg.planOf(r.Request)
-	return !other.State.Final() && !finishes && !beside && plan != nil && plan.shares(cfg.planOf(other.Request))
+	if other.State.Final() || finishes || beside {
+		return false
+	}
+	return plan != nil && plan.shares(cfg.planOf(other.Request))
 }
 
 // replaces returns an error if another run of the same services must end before r can begin. An
@@ -308,8 +318,11 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 	plan := cfg.planOf(r.Request)
 	back := r.sameObject(other.Request) && slices.Contains(other.From, r.To)
 	cancelable := other.State != RollingBack && !other.Blocked.IsZero() && other.Promoting.IsZero()
+	switchesServices := other.Step == StepVerify || other.Step == StepRedirect
 	switch {
-	case !r.competes(other, cfg), other.Step == StepProtect, !r.Planned() && other.onlyCompares(cfg):
+	case !r.competes(other, cfg), other.Step == StepProtect:
+		return nil
+	case !r.Planned() && other.onlyCompares(cfg): // the other run has changed nothing yet
 		return nil
 	case r.Database != "" && other.Database == "": // r would leave its services and datasets halfway
 	case r.Dataset != "" && !r.sameObject(other.Request): // r would leave its other data fenced, even if nobody confirms r
@@ -318,7 +331,7 @@ func (r *Run) replaces(other *Run, cfg Config) error {
 		return refuse(ErrConflict, "%s %s has not promoted %s yet. To return without a loss, run pharos plan abort %s", other.Verb(), other.ID, other.To, other.ID)
 	case !r.Planned():
 		return nil
-	case back && len(plan.Databases)+len(other.Restores) == 0 && (other.Step == StepVerify || other.Step == StepRedirect):
+	case back && len(plan.Databases)+len(other.Restores) == 0 && switchesServices:
 		return nil
 	case back && len(plan.Databases) > 0 && other.Step == StepVerify:
 		return refuse(ErrConflict, "the former primary is not a replica of %s yet. To return without the changes that were made there since the promotion, run %s", other.To, other.back())

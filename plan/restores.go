@@ -217,7 +217,9 @@ func (r *restores) unstored(ctx context.Context) ([]Restore, error) {
 			continue
 		}
 		source, _ := r.locate(ctx, d, records) // the change names the error
-		if _, ordered := r.first[d.Name]; ordered || r.moved[d.Name] || source != r.run.To || r.copiesDisks(s) {
+		_, ordered := r.first[d.Name]
+		begun := ordered || r.moved[d.Name]
+		if begun || source != r.run.To || r.copiesDisks(s) {
 			all = append(all, s)
 		}
 	}

@@ -238,7 +238,8 @@ func (x *execution) servedElsewhere(status policy.Status) policy.ServiceID {
 // lastRestore returns the last run that has begun to install a dataset, or has returned from such a run.
 func (r records) lastRestore(dataset string) (last Run, found bool) {
 	for _, run := range r.runs {
-		returned := found && run.sameObject(last.Request) && run.To != last.To && run.promoted()
+		leftLastTarget := found && run.sameObject(last.Request) && run.To != last.To
+		returned := leftLastTarget && run.promoted()
 		if returned || run.installs() && slices.Contains(run.restoredNames(), dataset) {
 			last, found = run, true
 		}
@@ -354,7 +355,8 @@ const logDelay = time.Minute
 // staleLog applies the rule data-loss to a restored database. It is broken if the log had stopped while
 // the database still worked, or if the replaced replica has more.
 func (r *restores) staleLog(s Restore) (o words.Obstacle, broken bool) {
-	if s.Database == "" || r.run.Planned() || r.run.DataLoss || r.run.earlier() {
+	lossAccepted := r.run.DataLoss || r.run.earlier()
+	if s.Database == "" || r.run.Planned() || lossAccepted {
 		return o, false
 	}
 	for _, m := range findLag(r.cluster.Lag(), s.Database).Members {

@@ -33,7 +33,10 @@ func (s Restore) chosen() bool { return !s.Point.IsZero() }
 // RestoreTasks returns the tasks of the nodes that restore. There are none before the confirmation,
 // during a rollback and after the end.
 func (r *Run) RestoreTasks() (tasks []restorer.Task) {
-	if check := r.record(StepCheck); check == nil || check.Result != "ok" || r.State != Running && r.State != Paused {
+	check := r.record(StepCheck)
+	confirmed := check != nil && check.Result == "ok"
+	active := r.State == Running || r.State == Paused
+	if !confirmed || !active {
 		return nil
 	}
 	for _, s := range r.Restores {
@@ -177,7 +180,14 @@ func (r *Run) Method() string {
 func (r *Run) restoresFollow(p *Plan) bool {
 	return !slices.ContainsFunc(r.Restores, func(s Restore) bool {
 		points := p.restorable(s.Dataset).Points
-		return points == nil || (points.Machine != nil) != s.isMachine() || points.Database == nil && s.Database != "" || points.Database != nil && points.Database.Name != s.Database
+		if points == nil {
+			return true
+		}
+		otherKind := (points.Machine != nil) != s.isMachine()
+		if points.Database == nil {
+			return otherKind || s.Database != ""
+		}
+		return otherKind || points.Database.Name != s.Database
 	})
 }
 

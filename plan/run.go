@@ -309,8 +309,9 @@ func (r *Run) Restored() bool {
 	ended := func(step Step, result string) bool { s := r.record(step); return s != nil && s.Result == result }
 	unsafe := ended(StepFence, "partial") || ended(StepPromote, "partial") // applications or copies may still write
 	lossless := len(r.Errant) == 0 && (!r.Planned() || r.Compared())
-	return slices.Contains([]State{Done, Partial, Running}, r.State) && !r.Moved.IsZero() &&
-		!r.Diverted && !unsafe && lossless && !ended(StepVerify, "skipped")
+	moved := slices.Contains([]State{Done, Partial, Running}, r.State) && !r.Moved.IsZero()
+	servesAtTarget := moved && !r.Diverted && !ended(StepVerify, "skipped")
+	return servesAtTarget && !unsafe && lossless
 }
 
 // Compared reports whether a planned run has looked for lost transactions in the former primary of each database.
@@ -336,7 +337,8 @@ func (r *Run) Waiting(now time.Time) *StepRecord {
 	if r.stuck(now) {
 		return s
 	}
-	unmet := r.State == Running && (r.Problem != "" || r.Kind == Drill && s != nil && s.Evidence != "")
+	drillWaits := r.Kind == Drill && s != nil && s.Evidence != ""
+	unmet := r.State == Running && (r.Problem != "" || drillWaits)
 	if begun := s != nil && s.Result == ""; !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
 		return nil
 	}

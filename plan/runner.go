@@ -213,6 +213,7 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 		promoting := m.Promoting
 		task := m.Next(time.Now())
 		err := r.save(ctx, m, log.With("next", task.Do))
+		queued := m.deferred && m.Blocked.IsZero() // behind other runs, before its own fence
 		switch {
 		case err != nil && (task.Do == Apply || task.Do == End):
 			// Another owner must know whether the promotion has started. A rollback does not wait for the disk.
@@ -220,7 +221,7 @@ func (r *Runner) drive(ctx context.Context, m *Machine, plan Plan) {
 			supervise.Sleep(ctx, time.Second)
 		case task.Do == End:
 			return
-		case task.Do == Wait && (r.inTheWay(ctx, m) || m.deferred && m.Blocked.IsZero()): // locks would hold up an automatic failover
+		case task.Do == Wait && (r.inTheWay(ctx, m) || queued): // locks would hold up an automatic failover
 			x.close()
 			x = r.execution(plan, &m.Run, log, owns)
 			fallthrough

@@ -134,5 +134,6 @@ func (r *Run) AbortCaution() []string {
 // BlocksLater reports whether the run is yet to block the writes of a source that works.
 func (r *Run) BlocksLater() bool {
 	beforeFence := r.Blocked.IsZero() && r.position(r.Step) <= r.position(StepFence) && r.State != RollingBack
-	return beforeFence && len(r.Databases) > 0 && (r.Planned() || r.inPlace())
+	sourceWorks := r.Planned() || r.inPlace()
+	return beforeFence && len(r.Databases) > 0 && sourceWorks
 }

@@ -29,7 +29,10 @@ func metro(s policy.Status, site policy.SiteID) policy.MetroID {
 
 // siteLost reports whether a site was declared lost, or is unreachable.
 func siteLost(s policy.Status, site policy.SiteID) bool {
-	return slices.ContainsFunc(s.Sites, func(v policy.SiteStatus) bool { return v.Site == site && (v.Lost || v.Voting && !v.Reachable) })
+	return slices.ContainsFunc(s.Sites, func(v policy.SiteStatus) bool {
+		unreachableVoter := v.Voting && !v.Reachable
+		return v.Site == site && (v.Lost || unreachableVoter)
+	})
 }
 
 // Failure returns the failure of a site or a database server of a plan, or "". With such a failure,
@@ -43,7 +46,8 @@ func (o Overview) Failure(status policy.Status, databases []lag.Status) string {
 	for _, name := range o.Databases {
 		var failure string
 		for _, m := range findLag(databases, name).Members {
-			if !m.Known() && m.Reason != lag.NotMeasured && m.Reason != lag.Idle && (failure == "" || m.Error != "") { // the cause, not its effect
+			failed := !m.Known() && m.Reason != lag.NotMeasured && m.Reason != lag.Idle
+			if failed && (failure == "" || m.Error != "") { // the cause, not its effect
 				failure = fmt.Sprintf("%s at %s: %s", name, m.Site, m.Reason)
 			}
 		}
@@ -120,7 +124,8 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 			continue
 		}
 		for i, s := range services {
-			if slices.Contains(r.Services, s.Service) || s.Follows != nil && !s.Follows.Replica && slices.Contains(r.Databases, s.Follows.Database) {
+			followsFencedPrimary := s.Follows != nil && !s.Follows.Replica && slices.Contains(r.Databases, s.Follows.Database)
+			if slices.Contains(r.Services, s.Service) || followsFencedPrimary {
 				services[i].BlockedBy = r.ID
 			}
 		}
@@ -139,12 +144,18 @@ func MarkRun(d *policy.DatabaseStatus, runs []Run, now time.Time) {
 		if !slices.Contains(r.Databases, d.Database) {
 			continue
 		}
-		active := r.State == Running || r.State == RollingBack && !r.stuck(now) || r.State.Final() && now.Sub(r.Ended) < fenceAftermath
+		undoing := r.State == RollingBack && !r.stuck(now)
+		justEnded := r.State.Final() && now.Sub(r.Ended) < fenceAftermath
+		active := r.State == Running || undoing || justEnded
 		// From its fence on, a restore in place causes the faults of its database itself, like a planned run.
-		if (r.Planned() || r.inPlace() && !r.Blocked.IsZero()) && active && (!r.promoted() || now.Sub(r.record(StepPromote).Ended) < protectTimeout) {
+		causesFaults := r.Planned() || r.inPlace() && !r.Blocked.IsZero()
+		promotedLongAgo := r.promoted() && now.Sub(r.record(StepPromote).Ended) >= protectTimeout
+		if causesFaults && active && !promotedLongAgo {
 			d.Moving, d.Blocked = r.Started, r.Blocked
 		}
-		if fenced := !r.State.Final() && r.fenced(); fenced || !d.Fenced && r.Planned() && r.settles(now) {
+		fenced := !r.State.Final() && r.fenced()
+		justUnfenced := r.Planned() && r.settles(now)
+		if fenced || !d.Fenced && justUnfenced {
 			d.Run, d.Planned, d.Fenced = r.ID, r.Planned(), fenced
 		}
 	}

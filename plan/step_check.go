@@ -164,8 +164,11 @@ func (s checkStep) laterObstacles(ctx context.Context, status policy.Status) []w
 		}
 	}
 	for _, m := range status.Members {
+		compared := m.Reachable && !m.Exposed && !m.WaitingForPeers
+		differs := !m.SameAnswers && !m.SameConfig
 		// A run lowers the TTL at its start, so that answers differ for a moment.
-		if s.owns == nil && m.Reachable && !m.Exposed && !m.WaitingForPeers && !m.SameAnswers && !m.SameConfig {
+		dryRun := s.owns == nil
+		if dryRun && compared && differs {
 			list = append(list, words.NewObstacle(fmt.Sprintf("%s has another configuration and other answers", m.Node), "install the same file on all nodes, and run pharos reload there"))
 		}
 	}

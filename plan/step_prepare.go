@@ -30,8 +30,10 @@ type rounds struct {
 // end in a rollback after the fence. A limit of 0 is none.
 func (r *rounds) end(now time.Time, limit time.Duration) bool {
 	took := now.Sub(r.began)
-	steady := r.last > 0 && took >= r.last*9/10 && took <= r.last*5/4+time.Second && (limit == 0 || took < limit)
-	r.began, r.last, r.stagnant = time.Time{}, took, r.last > 0 && took >= r.last*9/10
+	stagnant := r.last > 0 && took >= r.last*9/10
+	withinLimit := limit == 0 || took < limit
+	steady := stagnant && took <= r.last*5/4+time.Second && withinLimit
+	r.began, r.last, r.stagnant = time.Time{}, took, stagnant
 	return took <= shortRound || steady
 }
 
@@ -54,7 +56,8 @@ func (s prepareStep) check(ctx context.Context) Condition {
 			return Condition{Text: c.Text, reasons: c.reasons, progressed: c.progressed && !r.stagnant} // or the target may never catch up
 		}
 		if before, limit := r.last, s.plan.RollbackAfter; !r.end(time.Now(), limit) {
-			if len(s.run.RestoredMachines()) > 0 && limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10 { // disks without bitmaps
+			staysTooLong := limit > 0 && min(before, r.last) >= limit && r.last >= before*9/10
+			if len(s.run.RestoredMachines()) > 0 && staysTooLong { // disks without bitmaps
 				return Condition{futile: true, Text: fmt.Sprintf("each round of recovery points takes %s, and the machines would be off for so long: raise plans.%s.rollback_after",
 					r.last.Round(time.Second), s.plan.Name)}
 			}

@@ -31,7 +31,8 @@ func (s startStep) check(ctx context.Context) Condition {
 	}
 	refused, servesAll := s.tryBalancers(ctx)
 	balancers := unmet(words.Each(refused, words.Plain), "", "")
-	if !balancers.Met && !s.run.Planned() && s.waited(StepStart, time.Now()) && servesAll {
+	rescueHasWaited := !s.run.Planned() && s.waited(StepStart, time.Now())
+	if !balancers.Met && rescueHasWaited && servesAll {
 		balancers = balancers.tolerated()
 	}
 	return join(s.condition(), ": ", append(parts, balancers))

@@ -64,7 +64,8 @@ func (d *decodedEntries) records(list []policy.Entry) records {
 	for i := range list {
 		e := &list[i]
 		known := d.byKey[e.EntryKey()]
-		if known == nil || known.Stamp != e.Stamp || known.Rank != e.Rank || !bytes.Equal(known.Value, e.Value) {
+		sameVersion := known != nil && known.Stamp == e.Stamp && known.Rank == e.Rank
+		if !sameVersion || !bytes.Equal(known.Value, e.Value) {
 			known, same = &decodedEntry{Entry: *e}, false
 			d.byKey[e.EntryKey()] = known
 		}

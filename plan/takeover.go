@@ -20,7 +20,8 @@ func (r *Runner) takeOver(ctx context.Context, cfg Config, m *Machine, all recor
 	settled := r.settled(status.HasQuorum, time.Now())
 	justAwake := m.Started.Before(r.awake) && time.Since(r.awake) < settleTime
 	justStarted := m.Owner == cfg.Node && len(m.Steps) == 0 && !m.Started.Before(r.awake)
-	if justAwake || !settled && !justStarted && all.needsQuorum(m.Run) {
+	mayBeOutdated := !settled && !justStarted
+	if justAwake || mayBeOutdated && all.needsQuorum(m.Run) {
 		return false
 	}
 	if m.Owner == cfg.Node { // the run is new, or this node has restarted
@@ -66,7 +67,12 @@ func (r *Runner) replaceOwner(cfg Config, m *Machine, all records, status policy
 // owner, or zero if none does. Only databases can keep that owner from a late promotion (ADR 35).
 func (c Config) sourceRollbackAt(run Run, status policy.Status, all records) time.Time {
 	p := c.planOf(run.Request)
-	if p == nil || len(p.Databases) == 0 || !run.Planned() || !run.Promoting.IsZero() || all.promotionStarted(*p, run.To) || run.promoted() {
+	if p == nil || len(p.Databases) == 0 || !run.Planned() {
+		return time.Time{}
+	}
+	// The target may accept writes already. A rollback would open a second primary.
+	promotionBegun := !run.Promoting.IsZero() || all.promotionStarted(*p, run.To) || run.promoted()
+	if promotionBegun {
 		return time.Time{}
 	}
 	if run.State == RollingBack {
@@ -111,7 +117,8 @@ func (m *Machine) RollBackAt(node policy.NodeID, now time.Time) {
 // inTheWay reports whether this owner must release its locks, because a node at the source may need them
 // for a rollback. Without quorum, this owner can neither promote nor open a server.
 func (r *Runner) inTheWay(ctx context.Context, m *Machine) bool {
-	if !m.Planned() || m.Blocked.IsZero() || m.promoted() || time.Since(m.Blocked) < m.rollbackAfter {
+	blocksWrites := m.Planned() && !m.Blocked.IsZero() && !m.promoted()
+	if !blocksWrites || time.Since(m.Blocked) < m.rollbackAfter {
 		return false
 	}
 	status, err := r.cluster.State(ctx)
@@ -133,7 +140,9 @@ func (r records) reopener(m Instance) string {
 	for _, run := range r.runs {
 		unfinished := !run.promoted() && (!run.State.Final() || run.State == Replaced)
 		newest := !run.Started.Before(r.primaries[m.Object].Started)
-		if run.Planned() && unfinished && newest && slices.Contains(run.Databases, m.Object) && slices.Contains(run.From, m.Site) {
+		mayRollBack := run.Planned() && unfinished && newest
+		leavesMember := slices.Contains(run.Databases, m.Object) && slices.Contains(run.From, m.Site)
+		if mayRollBack && leavesMember {
 			return run.ID
 		}
 	}

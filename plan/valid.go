@@ -11,17 +11,35 @@ import (
 
 // valid reports whether a record has the form of a run.
 func (r *Run) valid() bool {
-	state := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
-	sites := len(r.From) > 0 && policy.ValidNames(r.From...) && policy.ValidNames(r.To) && (!r.inPlace() || r.Kind == Failover && r.Database == "")
-	object := (r.Database == "" || r.Plan == "" && r.Site == r.To) && (r.Dataset == "" || r.inPlace() && slices.Equal(r.restoredNames(), []string{r.Dataset}))
-	group := r.Group == nil || policy.ValidNames(r.Group.Name, r.Group.ID) && policy.ValidNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
-	return r.Drill == nil && group && policy.ValidNames(r.Awaits...) && state && sites && object && policy.ValidNames(r.ID, r.Name(), string(r.Kind)) && policy.ValidNames(r.restoredNames()...)
+	knownState := r.State.Final() || slices.Contains([]State{Requested, Running, Paused, RollingBack}, r.State)
+	if r.Drill != nil || !knownState {
+		return false
+	}
+	// These names become parts of the commands that operators paste.
+	validSites := len(r.From) > 0 && policy.ValidNames(r.From...) && policy.ValidNames(r.To)
+	validNames := policy.ValidNames(r.ID, r.Name(), string(r.Kind)) && policy.ValidNames(r.Awaits...) && policy.ValidNames(r.restoredNames()...)
+	if !validSites || !validNames {
+		return false
+	}
+	kindFits := !r.inPlace() || r.Kind == Failover && r.Database == ""
+	pairFits := r.Database == "" || r.Plan == "" && r.Site == r.To
+	datasetFits := r.Dataset == "" || r.inPlace() && slices.Equal(r.restoredNames(), []string{r.Dataset})
+	if !kindFits || !pairFits || !datasetFits {
+		return false
+	}
+	if r.Group == nil {
+		return true
+	}
+	return policy.ValidNames(r.Group.Name, r.Group.ID) && policy.ValidNames(r.Group.Plans...) && slices.Contains(r.Group.Plans, r.Plan)
 }
 
 // executable reports whether this node can continue a run with a plan, which may be nil. The
 // configuration may have changed since its start, or a later release may have started it.
 func (r *Run) executable(p *Plan) bool {
-	return !r.State.Final() && p != nil && r.followsPlan(p) && r.restoresFollow(p) && r.knownSequence()
+	if r.State.Final() || p == nil {
+		return false
+	}
+	return r.followsPlan(p) && r.restoresFollow(p) && r.knownSequence()
 }
 
 // followsPlan reports whether the plan has the sites of a run, in the direction of its kind. These
@@ -32,7 +50,9 @@ func (r *Run) followsPlan(p *Plan) bool {
 	case Switchover, Failover:
 		again := len(r.Restores) > 0 && slices.Equal(r.From, target) // to an earlier time, after the move
 		served := p.servedFiles() != nil && slices.Contains(p.From, r.To)
-		return (r.To == p.To || served) && (again || subset(r.From, p.From) && len(r.From) <= len(p.From))
+		fromSources := subset(r.From, p.From) && len(r.From) <= len(p.From)
+		knownTarget := r.To == p.To || served
+		return knownTarget && (again || fromSources)
 	case Failback:
 		return slices.Contains(p.From, r.To) && slices.Equal(r.From, target)
 	}
