@@ -190,33 +190,60 @@ func (v view) restorePair(d *decision) {
 	}
 }
 
-// mustRunAlone reports whether a primary needs a claim.
+// mustRunAlone reports whether a primary needs a claim, which lets it acknowledge commits without
+// its replica. mayRunAlone reports whether that claim is safe.
 func (v view) mustRunAlone(primary policy.SiteID) bool {
-	p := v.members[primary]
-	replicaLate := p.unconfirmed >= v.failover.After
-	if !v.claimed(primary) {
-		replicaDiverged := slices.Contains(v.diverged, v.failover.Other(primary)) // a release can overtake that record
-		switch {
-		case !p.pair.Waits: // it runs alone already, and the register must say so
-			return true
-		case replicaDiverged, v.replicaDrained(primary):
-			return true
-		}
-		return replicaLate
+	if v.claimed(primary) {
+		return v.mustRepeatClaim(primary)
 	}
-
-	// The register names it, but the claim may be unfinished, or a release may have begun and failed.
+	p := v.members[primary]
+	runsAlone := !p.pair.Waits
+	replicaDiverged := slices.Contains(v.diverged, v.failover.Other(primary))
 	switch {
-	case !p.pair.Waits:
-		return p.fenced()
-	case v.failover.NeverAlone: // the claim only completes a promotion; fenceOthers applies afterwards
-		return p.fenced() && v.unreported(primary)
-	case p.fenced(), replicaLate, v.replicaDrained(primary):
+	case runsAlone:
+		// The register must say so, or it would permit a promotion that loses commits.
+		return true
+	case replicaDiverged:
+		// Its confirmations prove nothing. A release can overtake the record that says so.
+		return true
+	case v.replicaDrained(primary):
+		// An operator may stop the replica, and all commits would then wait.
 		return true
 	}
+	return v.replicaLate(primary)
+}
+
+// mustRepeatClaim is mustRunAlone for a primary that the register names already. Its claim may be
+// unfinished, or a release may have begun and failed.
+func (v view) mustRepeatClaim(primary policy.SiteID) bool {
+	p := v.members[primary]
+	runsAlone := !p.pair.Waits
+	switch {
+	case runsAlone:
+		// The claim is finished once the primary is open too.
+		return p.fenced()
+	case v.failover.NeverAlone:
+		// The claim only completes a promotion. Afterwards, fenceOthers handles a primary that waits.
+		promotionUnfinished := p.fenced() && v.unreported(primary)
+		return promotionUnfinished
+	case p.fenced():
+		// The claim has neither ended the waiting nor opened the primary.
+		return true
+	case v.replicaLate(primary), v.replicaDrained(primary):
+		// Its commits wait for the replica, or will as soon as an operator stops that.
+		return true
+	}
+
+	// Without a connected replica, the next commit would wait. But a release reconnects the replica,
+	// and a claim would interrupt it.
 	linked, _, _ := p.confirmations()
 	releasing := v.anyVoter(func(s sighting) bool { return s.Action.Verb == toRelease })
-	return !linked && !releasing // a release reconnects the replica
+	return !linked && !releasing
+}
+
+// replicaLate reports whether a waiting primary has been out of sync for failover.after or longer.
+func (v view) replicaLate(primary policy.SiteID) bool {
+	return v.members[primary].unconfirmed >= v.failover.After
 }
 
 // mayRunAlone reports whether a primary can be claimed. That ends the chance of a promotion, and the other

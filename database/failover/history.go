@@ -20,8 +20,10 @@ import (
 
 // history has the evidence about the past of one member.
 type history struct {
-	durable database.Position  // that it had as a primary, and that no crash takes from it; nil if unknown
-	revert  *replicaset.Revert // nil unless it went back from there. Its value is never changed
+	durable database.Position // that it had as a primary, and that no crash takes from it; nil if unknown
+	// revert is nil unless it went back from there. Its value is never changed. A reverted member
+	// has lost transactions, while an errant one has additional transactions.
+	revert *replicaset.Revert
 	// confirmed is PairState.Confirmed at the first check that found the revert set; nil before that check.
 	confirmed *string
 	wasFenced bool // since it went back
@@ -40,8 +42,10 @@ type history struct {
 	// suspected is set if the roles have changed, and it has less than before. Only the register tells whether it was reverted.
 	suspected *replicaset.Revert
 
-	identity       string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
-	errant         string // describes its errant transactions as a replica; "" if there are none
+	identity string // of the pair when it was last in sync, see database.PairState; "" if it is unknown
+	// errant describes the transactions that it has committed as a replica, and that its primary
+	// lacks; "" if there are none. They protect its data from a rebuild, unlike facts.diverged.
+	errant         string
 	searched       string // identifies the state of its log at the last search for them
 	wroteAsReplica bool   // it has, and no search has found since that the primary has those transactions
 }
@@ -205,7 +209,8 @@ func (o *owner) followRecord(v *view) {
 	releasedOther := v.register.State == register.Free && v.register.Site != v.recorded
 	// A run stores its record before its claim, and a voter without the leader has an old register.
 	settled := !v.held && v.own.Leader
-	o.swapped = !promoted && (o.swapped || settled && releasedOther)
+	swappedNow := settled && releasedOther
+	o.swapped = !promoted && (o.swapped || swappedNow)
 	for _, site := range o.db.Failover.Pair {
 		o.watcher.update(site, func(m *watched) {
 			if promoted && !v.sameData {
@@ -215,9 +220,11 @@ func (o *owner) followRecord(v *view) {
 			// Another voter may have made it a replica with SQL, before this one could record its revert.
 			demoted := m.Role == database.Replica && site != v.register.Site && !m.wasOpen
 			// A rebuild that may reuse the data of the member still needs the evidence.
-			copied := slices.Contains(v.diverged, site) || slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
+			rebuildCopiesAll := slices.Contains(v.rebuilding, site) && o.db.Engine.FullCopy == ""
+			copied := slices.Contains(v.diverged, site) || rebuildCopiesAll
+			historyObsolete := chosen || demoted || copied
 			switch {
-			case chosen, demoted, copied, v.register.State == register.Unknown:
+			case historyObsolete, v.register.State == register.Unknown:
 				m.forget()
 			case m.revert == nil && !o.swapped && v.promotionUndone(site, o.promoting):
 				m.revert = &replicaset.Revert{Site: site, From: "its promotion", To: v.members[site].Received.String()}
@@ -240,7 +247,8 @@ func (o *owner) followRecord(v *view) {
 func (v view) promotionUndone(site policy.SiteID, after time.Time) bool {
 	m := v.members[site]
 	promoted := v.recorded == site && !v.promoted.IsZero() && v.claimed(site)
-	return promoted && v.unmoved(site) && m.is(database.Replica) && m.asked.After(after)
+	replicaAgain := m.is(database.Replica) && m.asked.After(after)
+	return promoted && v.unmoved(site) && replicaAgain
 }
 
 // followPromotion begins the history of a promoted member with the log that it had as a replica.

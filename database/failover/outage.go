@@ -57,6 +57,7 @@ func (v view) outage(d decision) (Outage, policy.SiteID) {
 	replica := v.failover.Other(primary)
 	p := v.members[primary]
 	closed := p.Role == database.Primary && (p.fenced() || v.stalled(primary))
+	heldByKnownRun := v.held && v.unknownRun == ""
 	switch {
 	case replica == "": // the primary is unknown, or in another metro
 	case cause == ReplicaAhead && v.revert(primary).Overwritten:
@@ -67,7 +68,7 @@ func (v view) outage(d decision) (Outage, policy.SiteID) {
 		return Failed, replica
 	case v.unreachable(primary):
 		return Unreachable, replica
-	case v.held && v.unknownRun == "", v.own.Observe, !v.own.Members[primary].Known:
+	case heldByKnownRun, v.own.Observe, !v.own.Members[primary].Known:
 	case v.takenAway(d) != "":
 		return Contested, primary
 	case p.Role == database.Replica:

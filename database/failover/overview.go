@@ -140,7 +140,8 @@ func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary !=
 // Lossless reports whether the replica at a site has each acknowledged commit, whatever its lag.
 func (o Overview) Lossless(site policy.SiteID) bool {
 	aboutData := func(b Obstacle) bool { return b.Reason != FewVoters && b.Reason != TooOften }
-	return o.Primary != "" && o.Down.IsZero() && site == o.other(o.Primary) && !slices.ContainsFunc(o.Obstacles, aboutData)
+	primaryUp := o.Primary != "" && o.Down.IsZero()
+	return primaryUp && site == o.other(o.Primary) && !slices.ContainsFunc(o.Obstacles, aboutData)
 }
 
 // UnderWay reports whether the primary has just failed and can be replaced, or a member has just
@@ -188,7 +189,9 @@ func (o Overview) causes() []Obstacle {
 		}
 		switch b.Reason {
 		case NotInSyncLately, NeverInSync:
-			return o.obstacle(Diverged) != nil || o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
+			dataDiffers := o.obstacle(Diverged) != nil || o.obstacle(RunsAlone) != nil
+			memberMissing := o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
+			return dataDiffers || memberMissing
 		case FewVoters:
 			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(NoMajority) != nil
 		case RunsAlone: // a plan has claimed a site outside the pair

@@ -290,8 +290,13 @@ func (o *owner) consider(ctx context.Context, a action, v view, d decision, now 
 			o.running = at
 			o.start(ctx, at, v, d)
 		}
-	case a.Verb == toClaim && (o.running.Verb != toFence || o.running.Site != a.Site), a.Verb == toFence && o.running.Verb == toRelease:
-		o.running.cancel() // it may wait for a lost server
+	default:
+		fencingSameMember := o.running.Verb == toFence && o.running.Site == a.Site
+		claimPreempts := a.Verb == toClaim && !fencingSameMember
+		fencePreempts := a.Verb == toFence && o.running.Verb == toRelease
+		if claimPreempts || fencePreempts {
+			o.running.cancel() // it may wait for a lost server
+		}
 	}
 }
 

@@ -60,7 +60,7 @@ type task struct {
 	primary   server        // the session at site
 	replica   server        // the session at the other member; nil in a claim
 	options   options
-	diverged  bool // see rejoin
+	diverged  bool // see rejoinTarget
 	findings
 }
 

@@ -52,8 +52,10 @@ func (o *owner) readRecord(ctx context.Context, a action, v view, d decision) (r
 		return record, errOutdated
 	}
 	containsRevert := harmless && v.revert(a.Site) != nil
-	overrules := record.Runs.Yields && d.rescues || record.Runs.FencesReverted() && containsRevert
-	if record.Held(&o.db) && !overrules {
+	// A run that holds the database permits only a rescue, or the containment of a revert.
+	mayRescue := record.Runs.Yields && d.rescues
+	mayContain := record.Runs.FencesReverted() && containsRevert
+	if record.Held(&o.db) && !mayRescue && !mayContain {
 		return record, errOutdated
 	}
 	return record, nil

@@ -43,7 +43,7 @@ var outsideSteps = []step{
 // rejoinTarget is a member that must become a replica.
 type rejoinTarget struct {
 	site     policy.SiteID
-	diverged bool // it needs a rebuild even if it follows the primary
+	diverged bool // see facts.diverged: it needs a rebuild even if it follows the primary
 	givenUp  bool // see view.givenUp
 	// unsearched reports that a planned run has replaced it, and has ended without a search for writes that passed its fence.
 	unsearched  bool

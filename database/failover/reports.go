@@ -25,7 +25,8 @@ func Reports(entries []policy.Entry, name string) []Report {
 	var list []Report
 	for _, e := range entries {
 		var r Report
-		if e.Kind == policy.KindPromotion && e.Value.Decode(&r) == nil && r.Database == name && e.Key == r.key() {
+		isReport := e.Kind == policy.KindPromotion && e.Value.Decode(&r) == nil
+		if isReport && r.Database == name && e.Key == r.key() {
 			list = append(list, r)
 		}
 	}

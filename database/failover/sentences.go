@@ -142,7 +142,9 @@ func (o Overview) Command() string {
 	if o.Outage == Contested { // a promotion in the pair could give up newer rows
 		return ""
 	}
-	if o.Down.IsZero() || to == "" || to != o.Primary && o.obstacle(ReplicaDown) != nil || o.obstacle(HeldByRun) != nil {
+	targetDown := to != o.Primary && o.obstacle(ReplicaDown) != nil
+	promotable := to != "" && !targetDown && o.obstacle(HeldByRun) == nil
+	if o.Down.IsZero() || !promotable {
 		return ""
 	}
 	return replicaset.FailoverCommand(o.Database, to)

@@ -61,7 +61,8 @@ func (s sighting) repeats(earlier sighting, after time.Duration) bool {
 		now.Silent = before.Silent
 		return replies && now == before
 	}
-	sameVoter := s.Register == earlier.Register && s.Leader == earlier.Leader && s.Unmoved == earlier.Unmoved && s.Action == earlier.Action
+	sameRaftState := s.Register == earlier.Register && s.Leader == earlier.Leader
+	sameVoter := sameRaftState && s.Unmoved == earlier.Unmoved && s.Action == earlier.Action
 	return sameVoter && maps.EqualFunc(s.Members, earlier.Members, sameMember)
 }
 

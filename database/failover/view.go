@@ -34,17 +34,23 @@ type view struct {
 
 // facts come from the entries of the cluster.
 type facts struct {
-	held       bool               // by a run of a plan
-	yields     bool               // that run gives way if the primary is down
-	refences   bool               // that run lets voters fence a primary whose position went back
-	unknownRun string             // that has the hold, and of which this node has no record; "" if there is none
-	recorded   policy.SiteID      // of the member that was promoted last; "" if there is none
-	replaced   []policy.SiteID    // whose members do not follow it yet
-	promoted   time.Time          // start of that promotion; zero if there was none
-	switching  bool               // a switchover has recorded its target, and has not promoted it yet
-	sameData   bool               // that promotion has chosen a replica of the pair, and no server that an operator has named
-	reverted   *replicaset.Revert // nil unless the position of the primary went back
-	diverged   []policy.SiteID    // members that need a full copy
+	held       bool            // by a run of a plan
+	yields     bool            // that run gives way if the primary is down
+	refences   bool            // that run lets voters fence a primary whose position went back
+	unknownRun string          // that has the hold, and of which this node has no record; "" if there is none
+	recorded   policy.SiteID   // of the member that was promoted last; "" if there is none
+	replaced   []policy.SiteID // whose members do not follow it yet
+	promoted   time.Time       // start of that promotion; zero if there was none
+	switching  bool            // a switchover has recorded its target, and has not promoted it yet
+	sameData   bool            // that promotion has chosen a replica of the pair, and no server that an operator has named
+
+	// reverted is nil unless the record says that the primary has lost the end of its log.
+	// history.revert is the evidence of this voter, for either member.
+	reverted *replicaset.Revert
+	// diverged has the members that need a full copy: they may have other transactions than the
+	// primary at the same positions. Unlike errant transactions, no search finds those.
+	diverged []policy.SiteID
+
 	drained    []policy.SiteID
 	promotions int // automatic ones in the last hour
 }
@@ -189,27 +195,41 @@ func (v view) unreported(site policy.SiteID) bool {
 	return other.is(database.Primary) && (other.pair.Waits || other.fenced())
 }
 
-// ranAlone reports whether a member may have acknowledged commits alone, although the register is free.
+// ranAlone reports whether a member may have acknowledged commits alone, although the register is
+// free. The other member may then lack those commits, so a claim of that member could lose them.
 func (v view) ranAlone(site policy.SiteID) bool {
+	// Only a free register states that both members have all acknowledged commits.
 	if v.register.State != register.Free {
 		return false
 	}
 	m, other := v.members[site], v.members[v.failover.Other(site)]
-	expectedReplica := site != v.register.Site
+	expectedReplica := site != v.register.Site // a free register names the primary
 
-	// A full copy will replace its data anyway.
-	if expectedReplica && slices.Contains(v.diverged, site) {
+	// A full copy will replace its data anyway, so no commit of its own can be kept.
+	awaitsFullCopy := expectedReplica && slices.Contains(v.diverged, site)
+	if awaitsFullCopy {
 		return false
 	}
-	// The evidence of a voter lasts as long as the register, even if the member waits again.
-	if v.anyVoter(func(s sighting) bool { return s.Members[site].Alone && s.Register.Token == v.register.Token }) {
+
+	// The evidence of a voter lasts as long as the register. Even if the member waits again, the
+	// other member may still lack the commits from that time.
+	seenAlone := v.anyVoter(func(s sighting) bool {
+		sameRegister := s.Register.Token == v.register.Token
+		return sameRegister && s.Members[site].Alone
+	})
+	if seenAlone {
 		return true
 	}
-	// A member that an operator has just rebuilt is a fenced primary. No promotion would give it another identity.
+
+	// A member that an operator has just rebuilt is a fenced primary, so it can seem to run alone.
+	// But its identity differs from that of the waiting primary, and no promotion would cause that.
 	newServer := m.fenced() && m.pair.Identity != other.pair.Identity
-	if expectedReplica && newServer && other.pair.Waits {
+	justRebuilt := expectedReplica && newServer && other.pair.Waits
+	if justRebuilt {
 		return false
 	}
+
+	// A primary that does not wait acknowledges commits that no replica has confirmed.
 	return m.is(database.Primary) && !m.pair.Waits
 }
 
@@ -243,7 +263,8 @@ func (v view) reassigned(site policy.SiteID) bool {
 // followsOutsider is repointed for a given condition of the member.
 func (v view) followsOutsider(site policy.SiteID, c database.Condition) bool {
 	partner := v.members[v.failover.Other(site)].address
-	return c.Role == database.Replica && c.Follows != "" && partner != "" && c.Follows != partner
+	addressesKnown := c.Follows != "" && partner != ""
+	return c.Role == database.Replica && addressesKnown && c.Follows != partner
 }
 
 // stalled reports whether the commits of a primary have waited for longer than a claim takes.

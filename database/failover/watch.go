@@ -111,7 +111,9 @@ type watched struct {
 // confirmedByReplica reports whether the confirmations of a waiting primary come from the other member of the pair.
 // MariaDB does not name their source, so that member must keep up with the positions of the primary.
 func (m *watched) confirmedByReplica(replica check) bool {
-	if replica.Role == database.Replica && replica.Follows == m.address && m.goal.Written != nil && replica.Received.Covers(m.goal.Written) {
+	isOwnReplica := replica.Role == database.Replica && replica.Follows == m.address
+	reachedGoal := isOwnReplica && m.goal.Written != nil && replica.Received.Covers(m.goal.Written)
+	if reachedGoal {
 		m.reached, m.goal = m.goal.answered, check{}
 	}
 	if m.goal.Written == nil {
@@ -325,7 +327,8 @@ func (w *watcher) inspect(ctx context.Context, site policy.SiteID, p replicaset.
 		// An operator can change the identity of a primary that keeps its replica. An earlier check of that replica proves nothing.
 		keepsReplica := m.stranger && other.asked.After(m.met) && other.follows(c)
 		// A rebuilt server is fenced.
-		known := err == nil && (c.Role == database.Replica || !c.Writable || keepsReplica)
+		mayBeRebuilt := c.Role == database.Replica || !c.Writable
+		known := err == nil && (mayBeRebuilt || keepsReplica)
 		if err == nil && keepsReplica {
 			m.identity = c.pair.Identity
 		}
@@ -379,7 +382,9 @@ func (w *watcher) record(site policy.SiteID, c, other check) {
 	// An idle primary does not notice that its replica is gone.
 	connected := m.compared && other.follows(c)
 	idle := m.confirmed && connected && replica.ahead == nil
-	if !m.doubted && m.revert == nil && (progress || idle) {
+	// A confirmation from a third server, or of a reverted log, says nothing about the pair.
+	trusted := !m.doubted && m.revert == nil
+	if trusted && (progress || idle) {
 		w.recordInSync(c.answered)
 		m.identity, replica.identity = c.pair.Identity, c.pair.Identity
 		m.unbroken = true
