@@ -72,7 +72,8 @@ func ParseMariaDB(dsn string) (cfg *mysql.Config, ca string, err error) {
 	}
 	knownNetwork := slices.Contains([]string{"tcp", "tcp4", "tcp6", "unix"}, cfg.Net)
 	setsVariables := len(cfg.Params) > 0 // the driver sends each unknown parameter in a statement
-	if !knownNetwork || setsVariables || strings.ContainsAny(cfg.User+cfg.DBName, " =;\n") || strings.ContainsAny(ca, "=\n") {
+	mayHavePassword := strings.ContainsAny(cfg.User+cfg.DBName, " =;\n") || strings.ContainsAny(ca, "=\n")
+	if !knownNetwork || setsVariables || mayHavePassword {
 		return nil, "", errMariaDSN
 	}
 	cfg.Logger = &mysql.NopLogger{}

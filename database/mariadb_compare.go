@@ -213,7 +213,10 @@ func mariaCompare(c column, operator, value string) string {
 	}
 	var numbers []string
 	for i := range c.enumerated + 2 { // 0 stands for invalid values
-		if i > n && operator == ">" || i < n && operator != ">" || i == n && operator == "<=" {
+		above := i > n && operator == ">"
+		below := i < n && operator != ">"
+		equal := i == n && operator == "<="
+		if above || below || equal {
 			numbers = append(numbers, strconv.Itoa(i))
 		}
 	}

@@ -252,7 +252,9 @@ END`)
 // relay log while neither thread runs.
 func (c mariaControl) relay(ctx context.Context) error {
 	source, err := one(c.query(ctx, mariaReplication))
-	if err == nil && source["Slave_SQL_Running"] == "No" && source["Slave_IO_Running"] != "No" && source["Last_SQL_Error"] == "" {
+	stoppedCleanly := source["Slave_SQL_Running"] == "No" && source["Last_SQL_Error"] == ""
+	receives := source["Slave_IO_Running"] != "No"
+	if err == nil && stoppedCleanly && receives {
 		_, err = c.query(ctx, mariaStartApplying)
 	}
 	if err != nil {

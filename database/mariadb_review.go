@@ -67,7 +67,13 @@ func closingSettings(settings row) []words.Obstacle {
 
 // notInstalled adds the remedy to the error of a missing routine or view, or of a missing privilege for it.
 func notInstalled(err error) error {
-	if e, is := errors.AsType[*mysql.MySQLError](err); is && (e.Number == 1305 || e.Number == 1370 || e.Number == 1142 || e.Number == 1146) {
+	e, is := errors.AsType[*mysql.MySQLError](err)
+	if !is {
+		return err
+	}
+	missing := e.Number == 1305 || e.Number == 1146 // ER_SP_DOES_NOT_EXIST, ER_NO_SUCH_TABLE
+	denied := e.Number == 1370 || e.Number == 1142  // ER_PROCACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR
+	if missing || denied {
 		return fmt.Errorf("%w: run deploy/databases/mariadb.sql", err)
 	}
 	return err

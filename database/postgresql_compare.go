@@ -159,5 +159,9 @@ func (pgReader) compareKey(t *table, operator string, k rowKey) string {
 
 func (pgReader) conflicted(err error) bool {
 	e, is := errors.AsType[*pgconn.PgError](err)
-	return is && e.SeverityUnlocalized == "ERROR" && (e.Code == "40001" || e.Code == "40P01") // conflicts with recovery
+	if !is {
+		return false
+	}
+	recoveryConflict := e.Code == "40001" || e.Code == "40P01"
+	return recoveryConflict && e.SeverityUnlocalized == "ERROR"
 }

@@ -371,7 +371,9 @@ func (c pgControl) repoint(ctx context.Context, primary string) error {
 func (c pgControl) leftOthers(ctx context.Context, host, port string) error {
 	for began := time.Now(); ; {
 		r, err := one(c.query(ctx, "SELECT sender_host, sender_port FROM "+pgReceiver))
-		if err != nil || r["sender_host"] == "" || r["sender_host"] == host && r["sender_port"] == port {
+		disconnected := r["sender_host"] == ""
+		followsPrimary := r["sender_host"] == host && r["sender_port"] == port
+		if err != nil || disconnected || followsPrimary {
 			return err
 		}
 		if time.Since(began) > connectTimeout {

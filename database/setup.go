@@ -137,7 +137,10 @@ func (s *Superuser) prepareAccount(ctx context.Context, setup *Setup, p Purpose,
 	case matches == nil:
 	case renew:
 		verb = "ALTER"
-	case known && matches(a.Password), !known && p == Replication && !s.config.Engine.NodesRepoint:
+	case known && matches(a.Password):
+		return quoted, nil
+	case !known && p == Replication && !s.config.Engine.NodesRepoint:
+		// Its password is in a file on the host of each member, and no node needs it.
 		return quoted, nil
 	default:
 		return "", &PasswordError{p, a.User}

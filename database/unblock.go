@@ -60,7 +60,12 @@ END`
 
 func (c mariaControl) unblock(ctx context.Context) error {
 	sources, err := c.query(ctx, mariaReplication)
-	if err == nil && len(sources) > 0 && sources[0]["Slave_SQL_Running"] == "Yes" && sources[0]["SQL_Remaining_Delay"] == "" {
+	if err != nil || len(sources) == 0 {
+		return err
+	}
+	applies := sources[0]["Slave_SQL_Running"] == "Yes"
+	delayed := sources[0]["SQL_Remaining_Delay"] != ""
+	if applies && !delayed {
 		_, err = c.reach(ctx, sources[0]["Gtid_IO_Pos"])
 	}
 	return err

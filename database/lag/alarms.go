@@ -75,9 +75,14 @@ func Alarms(all []Status, plans map[string]PlanState, before Problems, now time.
 func (s Status) dependencies(code policy.AlarmCode, about Member) []policy.SiteID {
 	return sitesOf(s.members(func(m Member) bool {
 		if code == policy.AlarmNotSynchronous {
-			return m.Lost != "" || !m.Known() && m.Reason != Idle && m.Mode != Async
+			mayConfirm := m.Mode != Async
+			return m.Lost != "" || m.unknownInUse() && mayConfirm
 		}
-		return m.Site == about.Site || m.Role == database.Primary || m.Role == database.Unknown && len(s.Primaries()) == 0
+		if m.Site == about.Site || m.Role == database.Primary {
+			return true
+		}
+		mayBePrimary := m.Role == database.Unknown && len(s.Primaries()) == 0
+		return mayBePrimary
 	}))
 }
 

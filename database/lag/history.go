@@ -77,7 +77,8 @@ func (h history) reached(p database.Position) time.Time {
 // last. That still holds if the records prove less, for example just after a promotion.
 func (h history) advance(before time.Time, last, p database.Position) time.Time {
 	at := h.reached(p)
-	if last != nil && p != nil && p.Covers(last) && before.After(at) {
+	keptPosition := last != nil && p != nil && p.Covers(last)
+	if keptPosition && before.After(at) {
 		return before
 	}
 	return at

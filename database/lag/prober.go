@@ -200,7 +200,10 @@ func (p *Prober) measure(ctx context.Context, t *tracker, m *member, server *dat
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if before := m.err; err != nil && !errors.Is(err, fs.ErrNotExist) && (before == nil || errors.Is(before, errNotMeasured)) {
+	before := m.err
+	failed := err != nil && !errors.Is(err, fs.ErrNotExist)
+	failedBefore := before != nil && !errors.Is(before, errNotMeasured)
+	if failed && !failedBefore {
 		p.log.Warn("the state of a database server is unknown", "database", t.Name, "site", m.site, "error", err)
 	} else if before != nil && err == nil {
 		p.log.Info("the state of a database server is known", "database", t.Name, "site", m.site, "role", state.Role)

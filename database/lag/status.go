@@ -97,6 +97,9 @@ type Member struct {
 // Known reports whether the state of the member and its lag are known.
 func (m Member) Known() bool { return m.Reason == "" }
 
+// unknownInUse reports whether the state or the lag of a member is unknown, although it is not idle.
+func (m Member) unknownInUse() bool { return !m.Known() && m.Reason != Idle }
+
 // maxAge is the age up to which a measurement is current. A node measures every second and reports
 // every second, so it is 2 s at most while everything works.
 const maxAge = 2500 * time.Millisecond
@@ -126,7 +129,8 @@ func (s Status) Missed(m Member) bool { return s.RPO > 0 && m.Received != nil &&
 // OK reports whether the state of all members is known and no member has a problem.
 func (s Status) OK() bool {
 	return len(s.Primaries()) == 1 && !s.closed() && !slices.ContainsFunc(s.Members, func(m Member) bool {
-		return !m.Known() && m.Reason != Idle || m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m) || !m.DiskFull.IsZero()
+		replicationFails := m.Stopped != "" || !m.Unconfirmed.IsZero() || s.Missed(m)
+		return m.unknownInUse() || replicationFails || !m.DiskFull.IsZero()
 	})
 }
 

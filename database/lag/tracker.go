@@ -38,7 +38,9 @@ type member struct {
 	received, applied       time.Time      // the changes up to these times have arrived
 	receivedLag, appliedLag *time.Duration // last known values
 	known                   time.Time      // start of their measurement, or the start of the tracker
-	diverged                bool
+	// diverged reports that the replica has received more than its primary has written. Unlike
+	// replicaset.Primary.Diverged, it only compares positions, and causes no full copy.
+	diverged bool
 
 	// Of a primary:
 	written     history   // also while there are several primaries
@@ -95,9 +97,12 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 		m.stalled, m.steady = stalled, start
 	}
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
-	if p, err := t.primary(); err == nil && p != t.source && !p.awaitsRestore() && (t.source == nil || !p.state.ReadOnly) {
-		t.source = p
-		t.allowFor(p)
+	if p, err := t.primary(); err == nil && p != t.source {
+		takesOver := t.source == nil || !p.state.ReadOnly
+		if takesOver && !p.awaitsRestore() {
+			t.source = p
+			t.allowFor(p)
+		}
 	}
 	if state.Role == database.Primary && !state.ReadOnly && m != t.source {
 		t.allowFor(m)
@@ -247,7 +252,8 @@ func (t *tracker) addReplica(m *member, last database.State) {
 	measured := err == nil && m.read.Sub(p.read) <= maxSkew
 	// No position is recorded while there are several primaries. An old one would make the replica seem behind.
 	interrupted := measured && !p.recorded.IsZero() && p.recorded.Before(p.read)
-	if !measured || interrupted || m.received.IsZero() || m.diverged {
+	lagKnown := measured && !interrupted && !m.received.IsZero()
+	if !lagKnown || m.diverged {
 		return
 	}
 	m.known, m.receivedLag, m.appliedLag = m.read, rounded(m.read.Sub(m.received)), nil

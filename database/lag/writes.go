@@ -83,8 +83,11 @@ func (s Status) withoutPrimary() policy.Writes {
 func (m Member) withWitnesses(views []Status) Member {
 	witnesses, runs := 0, false
 	for _, v := range views {
-		switch seen := v.Member(m.Site); {
-		case seen.Known() && seen.ReadOnly == m.ReadOnly && seen.Stalled == m.Stalled && !seen.Steady.IsZero() && seen.Steady.Before(m.Steady):
+		seen := v.Member(m.Site)
+		sameState := seen.Known() && seen.ReadOnly == m.ReadOnly && seen.Stalled == m.Stalled
+		steadyEarlier := !seen.Steady.IsZero() && seen.Steady.Before(m.Steady)
+		switch {
+		case sameState && steadyEarlier:
 			m.Steady = seen.Steady
 		case seen.Reason == Reason(database.Unreachable), seen.Reason == Reason(database.Restarting):
 			if witnesses++; witnesses == 1 || seen.Since.After(m.silent) {

@@ -175,7 +175,8 @@ func (g *group) submitRequests() {
 	lead := g.replica.lead
 	for _, r := range g.requests {
 		seen := g.replica.registers.get(r.change.Database).Token
-		if lead == raft.None || r.lead == lead && r.seen == seen && g.ticks < r.tick+retryTicks {
+		inFlight := r.lead == lead && r.seen == seen && g.ticks < r.tick+retryTicks
+		if lead == raft.None || inFlight {
 			continue
 		}
 		r.tick, r.lead, r.seen = g.ticks, lead, seen
@@ -196,7 +197,9 @@ func (g *group) advance() {
 		g.finish(g.replica.apply(rd.CommittedEntries))
 		g.finishReads(rd.ReadStates)
 		// A voter that restarted with former members could be elected by a former majority.
-		g.saveNow = g.saveNow || rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) || !slices.Equal(members, g.replica.members)
+		membersChanged := !slices.Equal(members, g.replica.members)
+		raftNeedsSave := rd.MustSync || !raft.IsEmptySnap(rd.Snapshot)
+		g.saveNow = g.saveNow || raftNeedsSave || membersChanged
 		g.saveSoon = g.saveSoon || len(rd.CommittedEntries) > 0
 		g.replica.Advance(rd)
 		for _, m := range rd.Messages {

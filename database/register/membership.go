@@ -129,7 +129,9 @@ func (g *group) isLost(id uint64) bool {
 		return id != g.ID
 	}
 	h, ok := g.reachable(name)
-	return ok && (h.ID != id || h.Group != 0 && h.Group != g.Group)
+	hasNewID := h.ID != id
+	inOtherGroup := h.Group != 0 && h.Group != g.Group
+	return ok && (hasNewID || inOtherGroup)
 }
 
 // isHopeless reports whether this voter can't expect a leader in its group.

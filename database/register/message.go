@@ -231,8 +231,10 @@ func checkTexts(texts ...string) error {
 func decodeSnapshot(s *pb.Snapshot) (registers map[string]Register, err error) {
 	conf := s.GetMetadata().GetConfState()
 	ids := slices.Compact(slices.Sorted(slices.Values(conf.GetVoters())))
-	if len(ids) == 0 || ids[0] == 0 || len(ids) != len(conf.GetVoters()) || conf.GetAutoLeave() ||
-		len(conf.GetLearners())+len(conf.GetLearnersNext())+len(conf.GetVotersOutgoing()) > 0 {
+	validIDs := len(ids) > 0 && ids[0] != 0 && len(ids) == len(conf.GetVoters())
+	hasLearners := len(conf.GetLearners())+len(conf.GetLearnersNext()) > 0
+	jointConsensus := conf.GetAutoLeave() || len(conf.GetVotersOutgoing()) > 0
+	if !validIDs || hasLearners || jointConsensus {
 		return nil, errors.New("found a snapshot with invalid members, expected distinct voters only")
 	}
 	if err := decodeExactly(s.GetData(), &registers); err != nil {

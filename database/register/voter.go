@@ -167,7 +167,9 @@ func (v *Voter) deliver(rd ready) {
 		return
 	}
 	before, s := v.view.Load().status, v.group.status()
-	if s.Leader != before.Leader || s.Generation != before.Generation || !slices.Equal(s.Members, before.Members) || before.DiskError != "" {
+	groupChanged := s.Leader != before.Leader || s.Generation != before.Generation || !slices.Equal(s.Members, before.Members)
+	diskRecovered := before.DiskError != ""
+	if groupChanged || diskRecovered {
 		v.log.Info("the group of voters has changed", "leader", s.Leader, "generation", s.Generation, "members", s.Members)
 	}
 	v.view.Store(&view{s, v.group.registers(), time.Now()})

@@ -69,8 +69,12 @@ func (g *Guard) completeClaims(ctx context.Context) {
 
 func (g *Guard) completeClaim(ctx context.Context, db *database.Config, quorum *QuorumWatch) error {
 	r, err := g.Cluster.Read(ctx, db.Name)
-	if err != nil || db.Failover == nil || !r.Unclaimed || r.Runs.Promoting {
+	if err != nil {
 		return err
+	}
+	needsClaim := db.Failover != nil && r.Unclaimed
+	if !needsClaim || r.Runs.Promoting {
+		return nil
 	}
 	status, err := g.State(ctx)
 	settled := quorum.Settled(err == nil && status.HasQuorum, time.Now())
@@ -83,7 +87,9 @@ func (g *Guard) completeClaim(ctx context.Context, db *database.Config, quorum *
 // stillPrimary returns an error if the record of a primary may be out of date. An open member of the
 // pair that waits for no replica is its own proof. Otherwise, this node must have the newest records.
 func (g *Guard) stillPrimary(ctx context.Context, db *database.Config, site policy.SiteID, settled bool) error {
-	if c := g.Cluster.Condition(ctx, db, site); c.Open && (settled || db.Paired(site) && c.Required == 0) {
+	c := g.Cluster.Condition(ctx, db, site)
+	runsAlone := db.Paired(site) && c.Required == 0
+	if c.Open && (settled || runsAlone) {
 		return nil
 	}
 	return errors.New("the member is not proven to be the primary")

@@ -59,10 +59,12 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		if !suspect(m) {
 			continue
 		}
-		// The voters search the replica of a pair. The transactions of a former primary stop it until its rebuild.
+		// The voters search the replica of a pair.
+		pairReplica := db.Paired(m.Site) && db.Paired(primary.Site) && m.Is(database.Replica)
+		// The transactions of a former primary stop it until its rebuild.
 		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Runs.Run != "" || db.Paired(r.Site))
-		inPair := db.Paired(m.Site) && db.Paired(primary.Site)
-		if inPair && m.Is(database.Replica) || m.State.Stopped != "" && rejoins {
+		awaitsRebuild := rejoins && m.State.Stopped != ""
+		if pairReplica || awaitsRebuild {
 			continue
 		}
 		found, err := Errant(ctx, m.Session, primary.Session)

@@ -116,6 +116,7 @@ func (g *Guard) guard(ctx context.Context, db *database.Config, m *Member, r Rec
 	m.Err = nil // wait until it is reachable
 	m.Connect(ctx)
 	m.Inspect(ctx, Session.InspectRole)
+	workingReplica := m.Is(database.Replica) && m.State.Stopped == ""
 	var failed error
 	switch {
 	case m.Refuses(), m.Err == nil && m.State.Writable:
@@ -125,7 +126,7 @@ func (g *Guard) guard(ctx context.Context, db *database.Config, m *Member, r Rec
 		}
 	case m.Is(database.Primary) && r.Runs.Promoting && r.Runs.RolledBack: // the voters have fenced it, and wait for the record
 		g.promoted(ctx, db, r, m.Site)
-	case m.Is(database.Replica) && m.State.Stopped == "" && g.replicates(ctx, db, m.Site, r.Site) && !m.mayBePromoted(ctx, r):
+	case workingReplica && g.replicates(ctx, db, m.Site, r.Site) && !m.mayBePromoted(ctx, r):
 		g.removeReplaced(ctx, r.Primary, func(site policy.SiteID) bool { return site == m.Site })
 	}
 	g.recordFence(m, failed)

@@ -26,8 +26,10 @@ type Primary struct {
 	// Unclaimed reports that the database has a register, which may not name Site yet.
 	Unclaimed bool `json:"unclaimed,omitempty"`
 	// Reverted is set from the moment at which the position of the primary went back, until the next promotion.
+	// It describes the log that the primary has lost, while Diverged lists other members.
 	Reverted *Revert `json:"rewound,omitempty"`
 	// Diverged has the members whose log may differ from that of Site at the same positions. Only a full copy repairs them.
+	// Unlike errant transactions, that difference can't be found by a search of their logs.
 	Diverged []policy.SiteID `json:"diverged,omitempty"`
 	// Wasted has the rebuilds since this promotion that failed late, or did not help.
 	Wasted []Copy `json:"wasted,omitempty"`
@@ -72,7 +74,10 @@ func DecodePrimary(e policy.Entry) Primary {
 // valid reports whether a record has the form of a primary. A primary that replaces itself would be fenced.
 func (p Primary) valid() bool {
 	others := slices.Concat(p.Replaced, p.Diverged)
-	return policy.ValidNames(p.Site) && policy.ValidNames(others...) && !slices.Contains(others, p.Site) && (p.Run == "" || policy.ValidNames(p.Run))
+	validSites := policy.ValidNames(p.Site) && policy.ValidNames(others...)
+	validRun := p.Run == "" || policy.ValidNames(p.Run)
+	replacesItself := slices.Contains(others, p.Site)
+	return validSites && validRun && !replacesItself
 }
 
 // Differs reports whether the member at a site and another member may have different transactions at the same position.

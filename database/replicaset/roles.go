@@ -188,7 +188,8 @@ func (p *Publisher) update(ctx context.Context, trackers map[string]*rolesTracke
 // votersBefore returns the number of voters that write changes before this node.
 func votersBefore(status policy.Status, voters []policy.NodeID) (n int) {
 	for _, m := range status.Members {
-		if m.Node < status.Node && m.Reachable && m.MakesMoves && slices.Contains(voters, m.Node) {
+		activeVoter := m.Reachable && m.MakesMoves && slices.Contains(voters, m.Node)
+		if activeVoter && m.Node < status.Node {
 			n++
 		}
 	}
@@ -228,7 +229,8 @@ func (v rolesView) successor(last policy.Roles) policy.SiteID {
 		site := policy.SiteID(m.Site)
 		stale := slices.Contains(v.replaced, site) || slices.Contains(last.Former, site) && !replicates(current)
 		outside := v.failover != nil && v.failover.Other(site) == "" && site != v.recorded
-		if acceptsWrites(m) && !stale && !outside && !v.site(site).Lost {
+		eligible := !stale && !outside && !v.site(site).Lost
+		if acceptsWrites(m) && eligible {
 			open = append(open, site)
 		}
 	}
@@ -267,7 +269,9 @@ func (v rolesView) usable(m lag.Member, last policy.Roles) bool {
 		return slices.Contains(last.Replicas, site) && !v.down(m, last)
 	}
 	current := v.RPO == 0 || m.Applied != nil && *m.Applied <= v.RPO
-	return replicates(m) && current && v.site(site).Metro == v.site(last.Primary).Metro && !slices.Contains(v.replaced, site)
+	upToDate := replicates(m) && current
+	sameMetro := v.site(site).Metro == v.site(last.Primary).Metro
+	return upToDate && sameMetro && !slices.Contains(v.replaced, site)
 }
 
 // rolesTracker derives the next entry of a database from measurements. It has no clock.
