@@ -56,7 +56,12 @@ func (r *Replica) vouched(s *Sealed, key ed25519.PublicKey) *Sealed {
 // author. A node without any history learns former keys from its peers.
 func (r *Replica) acceptsSigner(s *Sealed, from policy.NodeID, now time.Time) bool {
 	author := s.Entry.Stamp.Node
-	if s.former == nil || r.former.has(author, s.former) || r.cfg.Newcomer(now) && !r.ring.lists(s.former) {
+	knownKey := s.former == nil || r.former.has(author, s.former)
+	if knownKey {
+		return true
+	}
+	learnsKey := r.cfg.Newcomer(now) && !r.ring.lists(s.former)
+	if learnsKey {
 		return true
 	}
 	r.note(Note{

@@ -103,7 +103,9 @@ func (r *Replica) mergeEntry(s *Sealed, from, relay policy.NodeID, now time.Time
 	switch {
 	case held != nil && held.hash == s.hash:
 		return true
-	case !r.acceptsSigner(s, from, now), !r.passesRevocations(s, from), !r.admits(s, from, relay, now), !r.withinLimits(s, from, now):
+	case !r.acceptsSigner(s, from, now), !r.passesRevocations(s, from): // it may be forged
+		return false
+	case !r.admits(s, from, relay, now), !r.withinLimits(s, from, now): // it breaks a rule or a limit
 		return false
 	case held != nil && !s.Beats(held):
 		r.noteLoser(s, held, from)

@@ -52,7 +52,10 @@ func (r *Replica) checkPermission(s *Sealed, relay policy.NodeID) error {
 		return nil
 	case s.countSig == nil:
 		return byAuthor
-	case (r.mayVouch(s.countBy, s) || byAuthor == nil && !r.exposed(s.countBy)) && r.ring.checkCounter(s) == nil:
+	}
+	authorSuffices := byAuthor == nil && !r.exposed(s.countBy)
+	permitted := r.mayVouch(s.countBy, s) || authorSuffices
+	if permitted && r.ring.checkCounter(s) == nil {
 		return nil
 	}
 	return fmt.Errorf("its countersigner %s may not write such entries", s.countBy)

@@ -127,7 +127,9 @@ func isRootOf(root *os.Root, folder *os.File) bool {
 	)
 	known := err == nil && a.Mask&b.Mask&wanted == wanted
 	sameDevice := a.Dev_major == b.Dev_major && a.Dev_minor == b.Dev_minor
-	return known && sameDevice && a.Mnt_id == b.Mnt_id && a.Ino == b.Ino
+	sameFile := sameDevice && a.Ino == b.Ino
+	sameMount := a.Mnt_id == b.Mnt_id
+	return known && sameFile && sameMount
 }
 
 // MkdirAll creates the missing folders of a path with a mode, and opens the last like OpenFolder.
