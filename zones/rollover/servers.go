@@ -39,7 +39,10 @@ func (s State) AwaitsServers() bool { return s.Spreading || len(s.Lagging) > 0 }
 // DelaysNextStep reports whether a step with the keys waits for servers. A zone with one key in use
 // has no such step.
 func (s State) DelaysNextStep() bool {
-	return s.Spreading || s.AwaitsServers() && (len(s.Keys) > 1 || s.parent() == ParentNoDS)
+	if !s.AwaitsServers() {
+		return false
+	}
+	return s.Spreading || len(s.Keys) > 1 || s.parent() == ParentNoDS
 }
 
 // isFollowedBy reports whether a server has taken the last step of this node, or a later one. It must not
@@ -48,7 +51,9 @@ func (s State) isFollowedBy(server Server) bool {
 	waiting := false
 	for place := 1; place < len(s.Keys); place++ {
 		at := slices.Index(server.Tags, s.Keys[place].Tag())
-		if s.isRetired(place) && at == 0 || !s.isRetired(place) && at < 0 {
+		signsWithRetired := s.isRetired(place) && at == 0
+		lacksWaiting := !s.isRetired(place) && at < 0
+		if signsWithRetired || lacksWaiting {
 			return false
 		}
 		waiting = waiting || !s.isRetired(place)

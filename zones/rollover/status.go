@@ -117,7 +117,14 @@ func (s State) next() Step {
 // waits reports whether a key is published ahead of its use. A node that began with several keys
 // has no history of them, so the DS records decide.
 func (s State) waits(k Key) bool {
-	return k.SignaturesExpire.IsZero() && (!k.Propagated.IsZero() || !s.hasDS(k.PublicKey) && k.DSExpires.IsZero())
+	switch {
+	case !k.SignaturesExpire.IsZero(): // it has signed, and is retired
+		return false
+	case !k.Propagated.IsZero(): // it was added after the first keys
+		return true
+	}
+	hadDS := s.hasDS(k.PublicKey) || !k.DSExpires.IsZero()
+	return !hadDS
 }
 
 // Alarms returns an alarm for each zone that validating resolvers reject because of its DS records.

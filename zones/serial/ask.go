@@ -22,7 +22,8 @@ const askTimeout = time.Second
 // counts only from TCP, where an answer is harder to forge.
 func ask(ctx context.Context, server netip.AddrPort, zone string, newest Version) (uint32, error) {
 	serial, err := query(ctx, "udp", server, zone)
-	if errors.Is(err, errTruncated) || err == nil && (newest.Number == 0 || zones.HigherSerial(serial, newest.Serial())) {
+	causesVersion := err == nil && (newest.Number == 0 || zones.HigherSerial(serial, newest.Serial()))
+	if errors.Is(err, errTruncated) || causesVersion {
 		return query(ctx, "tcp", server, zone)
 	}
 	return serial, err

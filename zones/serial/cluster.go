@@ -62,7 +62,8 @@ func (c Cluster) Writer(zone string) (first policy.NodeID) {
 func (c Cluster) isCandidate(node policy.NodeID, zone string) bool {
 	r, reported := c.Reports[node]
 	_, serves := r.Zones[zone]
-	return slices.Contains(c.Ready, node) && (!reported || serves && !r.CannotStore)
+	able := serves && !r.CannotStore
+	return slices.Contains(c.Ready, node) && (!reported || able)
 }
 
 // modulus returns the number of nodes, rounded up to a power of two. It divides 2³², so the remainder

@@ -65,7 +65,8 @@ func (s SecondaryStatus) Text(now time.Time) string {
 // ten seconds.
 func (s SecondaryStatus) Overdue(now time.Time) bool {
 	lag := now.Sub(s.Since)
-	return !s.Since.IsZero() && (lag >= alarmAfter || s.Remedy != "" && lag >= criticalAfter)
+	remedyOverdue := s.Remedy != "" && lag >= criticalAfter
+	return !s.Since.IsZero() && (lag >= alarmAfter || remedyOverdue)
 }
 
 // status returns the state of the zone after the last step.

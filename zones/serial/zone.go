@@ -134,13 +134,16 @@ func (z *Zone) needsVersion(c Cluster, own Content, now time.Time) bool {
 	case z.storing, z.frozen, unasked:
 		return false
 	case c.Writer(z.name) != c.Self: // the writer may not reach the secondary
-		return c.Split && c.isCandidate(c.Self, z.name) && current && overtaken && now.Sub(z.overtaken) >= contestInterval
+		mayContest := c.Split && c.isCandidate(c.Self, z.name) && current
+		contestDue := overtaken && now.Sub(z.overtaken) >= contestInterval
+		return mayContest && contestDue
 	}
 	// With quorum the bids end, so that they do not count in a later partition.
 	endsBids := c.Quorum && z.newest.Bids > 0
 	// The version of the order may be from before the loss of quorum.
 	lacksBids := !c.Quorum && !z.ordered.IsZero()
-	return !current || overtaken || endsBids || lacksBids
+	outdated := !current || overtaken
+	return outdated || endsBids || lacksBids
 }
 
 // minInterval is the time between two versions with the same addresses. Without it, a flood of updates
