@@ -66,7 +66,9 @@ func New(peers []policy.NodeID, lastServed time.Time, m Memory, now time.Time) *
 		g.jumped, g.jump = now.Add(-max(since, 0)), m.Jump
 	}
 	down := now.Sub(lastServed)
-	if down < -Tolerance || down > Hold && len(peers) == 0 && !lastServed.IsZero() {
+	wentBack := down < -Tolerance
+	mayBeAhead := !lastServed.IsZero() && down > Hold
+	if wentBack || mayBeAhead && len(peers) == 0 {
 		g.jumped, g.jump = now, down
 	}
 	if down > Tolerance || m.Doubted {

@@ -35,6 +35,7 @@ const (
 	RefillEnded
 )
 
+// empty reports whether no mark is set.
 func (m Marks) empty() bool {
 	return m.Incarnation == 0 && m.Chain == "" && m.Keys == nil && m.Refill == 0 && m.Events == nil && m.Charts == nil && m.Hours == nil && m.Clock == nil && m.SignOuts == nil
 }

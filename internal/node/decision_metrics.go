@@ -84,7 +84,8 @@ func siteMetrics(out scrape, d policy.Status) {
 		for _, m := range d.Members {
 			if m.Site == s.Site {
 				hasNodes = true
-				reachable = reachable || !s.Voting && (m.Reachable || m.Node == d.Node)
+				nodeReachable := m.Reachable || m.Node == d.Node
+				reachable = reachable || !s.Voting && nodeReachable
 			}
 		}
 		out.flag(descSiteReachable, reachable, hasNodes, site)

@@ -46,7 +46,8 @@ func (n *Node) orderAcks(ctx context.Context, stamps []policy.Stamp) (orderAcks,
 func (h orderAcks) awaited(w api.Wait) (list []cluster.Peer) {
 	for _, p := range h.peers {
 		_, acked := h.acks[p.Node]
-		required := w == api.WaitAll || w == api.WaitReachable && (p.Up || h.sendsVotes(p))
+		reachable := p.Up || h.sendsVotes(p)
+		required := w == api.WaitAll || w == api.WaitReachable && reachable
 		if required && !acked && !h.lost[p.Site] {
 			list = append(list, p)
 		}
@@ -78,7 +79,8 @@ func stampsOf(sealed []*cluster.Sealed) []policy.Stamp {
 // otherwise stop each promotion.
 func (h orderAcks) delaysRun(p cluster.Peer) bool {
 	_, acked := h.acks[p.Node]
-	return !acked && !p.Exposed && !h.lost[p.Site] && h.sendsVotes(p)
+	required := !p.Exposed && !h.lost[p.Site] && h.sendsVotes(p)
+	return required && !acked
 }
 
 // sendsVotes reports whether a peer has a valid vote. The gossip membership notices later that a

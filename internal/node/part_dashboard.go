@@ -59,7 +59,8 @@ func (n *Node) Dashboards() []web.Link {
 	}
 	var list []web.Link
 	for _, other := range set.Nodes {
-		if other.Name != set.Node.Name && !other.Exposed && !set.IsSecond(other) && other.Address.IsValid() {
+		hasDashboard := !other.Exposed && !set.IsSecond(other) && other.Address.IsValid()
+		if other.Name != set.Node.Name && hasDashboard {
 			at := netip.AddrPortFrom(other.Address, set.API.Listen[0].Port())
 			list = append(list, web.Link{Node: other.Name, URL: "https://" + at.String() + "/"})
 		}

@@ -88,8 +88,9 @@ func (n *Node) otherMeasures(files int) bool {
 	settings := n.state().running.settings
 	return slices.ContainsFunc(sections[databaseReport](&n.reports, "databases"), func(s section[databaseReport]) bool {
 		sameSite := slices.ContainsFunc(settings.Nodes, func(m config.Node) bool { return m.Name == s.Node && m.Site == settings.Node.Site })
-		return sameSite && clock().Sub(s.Received) < lag.MaxReportAge &&
-			(s.Value.Files > files || s.Value.Files == files && s.Node < settings.Node.Name)
+		winsTie := s.Value.Files == files && s.Node < settings.Node.Name
+		preferred := s.Value.Files > files || winsTie
+		return sameSite && clock().Sub(s.Received) < lag.MaxReportAge && preferred
 	})
 }
 

@@ -82,7 +82,11 @@ func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
 		directions = replication.Directions(l.stored(policy.KindDirection))
 		return slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 	})
-	if err != nil || uptime < restoreGrace || behind && uptime < peerEntriesTimeout {
+	if err != nil {
+		return
+	}
+	awaitsPeers := behind && uptime < peerEntriesTimeout
+	if uptime < restoreGrace || awaitsPeers {
 		return
 	}
 	if runs, err := n.plans.Runs(ctx); err == nil {

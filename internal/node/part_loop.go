@@ -55,7 +55,9 @@ const rejectionEnd = 2 * time.Minute
 // ended reports whether a finding that describes a passing state was last made too long ago.
 func (f finding) ended() bool {
 	age := since(f.last)
-	return repeats(f.Note) && age > rejectionEnd || f.Kind == cluster.NoteSkew && age > clockguard.Hold
+	rejectionEnded := repeats(f.Note) && age > rejectionEnd
+	skewEnded := f.Kind == cluster.NoteSkew && age > clockguard.Hold
+	return rejectionEnded || skewEnded
 }
 
 // maxFindings limits the findings about unknown nodes, whose names a peer can invent.

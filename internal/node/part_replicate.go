@@ -121,7 +121,8 @@ func (n *Node) directionNotices(ctx context.Context) []notify.Notice {
 func ownReplication(all []replication.Status, node string) []replication.Status {
 	own := []replication.Status{}
 	for _, s := range all {
-		if s.Owner == node || s.Idle || s.Owner == "" && !s.Read.IsZero() {
+		unowned := s.Owner == "" && !s.Read.IsZero()
+		if s.Owner == node || s.Idle || unowned {
 			own = append(own, s.Brief())
 		}
 	}
@@ -207,10 +208,11 @@ func (n *Node) OrderReplication(ctx context.Context, dataset string, o api.Repli
 	} else {
 		err = n.changeDataset(ctx, dataset, o)
 	}
+	refused := errors.Is(err, replication.ErrElsewhere) || errors.Is(err, replication.ErrNotRenewed) || errors.Is(err, replication.ErrFollows)
 	switch {
 	case errors.Is(err, replication.ErrUnknown):
 		return nil, api.ErrNotFound.Errorf("%w", err)
-	case errors.Is(err, replication.ErrPartial), errors.Is(err, replication.ErrElsewhere), errors.Is(err, replication.ErrNotRenewed), errors.Is(err, replication.ErrFollows):
+	case errors.Is(err, replication.ErrPartial), refused:
 		err = api.ErrConflict.Errorf("%w", err)
 	}
 	if err != nil && !errors.Is(err, replication.ErrPartial) {

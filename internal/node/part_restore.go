@@ -173,7 +173,11 @@ func (n *Node) places() []restorer.Status {
 	for _, from := range sections[[]restorer.Status](&n.reports, "restore") {
 		for _, s := range restorer.Unpack(from.Value) {
 			d, _ := c.Find(s.Dataset) // an unknown dataset has no places
-			if at, _ := d.PlaceAt(s.Site); (at.Node == s.Node || len(s.Exports) > 0 && d.Machine() != nil) && s.Node == string(from.Node) {
+			at, _ := d.PlaceAt(s.Site)
+			configured := at.Node == s.Node
+			dependsOnStore := len(s.Exports) > 0 && d.Machine() != nil
+			ownReport := s.Node == string(from.Node)
+			if ownReport && (configured || dependsOnStore) {
 				s.Reported = from.Received
 				all = append(all, s)
 			}

@@ -78,8 +78,11 @@ func (n *Node) endpointsAt(id policy.ServiceID, site policy.SiteID, use func(pro
 	for _, s := range set.Policy.Services {
 		for _, e := range s.Endpoints {
 			for _, at := range e.At {
+				if s.ID != id || at.Site != site {
+					continue
+				}
 				for _, t := range set.Targets {
-					if s.ID == id && at.Site == site && slices.Contains(at.Targets, t.ID) && t.Host == "" {
+					if slices.Contains(at.Targets, t.ID) && t.Host == "" {
 						use(t)
 					}
 				}

@@ -70,7 +70,8 @@ func (a *announcer) routed(waitingForPeers bool) (list []netip.Addr, all int) {
 	}
 	for _, v := range a.vips {
 		state, ok := routable[v.Address]
-		if ok && (state != policy.RouteWithdrawn || !waitingForPeers && !unchecked[v.Address]) {
+		starting := waitingForPeers || unchecked[v.Address]
+		if ok && (state != policy.RouteWithdrawn || !starting) {
 			list = append(list, v.Address)
 		}
 	}

@@ -71,7 +71,8 @@ func (n *Node) startSettings(given *config.Settings, unsafe bool) (*config.Setti
 	if unsafe {
 		k.Rejected = onDisk.digest()
 	}
-	if err == nil && k.Rejected != "" && k.Rejected == onDisk.digest() && k.Rejected != k.Files.digest() {
+	onDiskRejected := err == nil && k.Rejected != "" && k.Rejected == onDisk.digest()
+	if onDiskRejected && k.Rejected != k.Files.digest() { // the confirmed files must be other ones
 		settings, err := k.load(given.DataDir, n.opt.Load)
 		if err == nil && (unsafe || !slices.ContainsFunc(given.Zones, func(z zones.Spec) bool { return z.KeyErr != nil })) {
 			for _, z := range settings.Zones {

@@ -142,7 +142,9 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 func (d *deployment) rejectUnfit(before *deployment) {
 	for i := range d.zones {
 		z, old := &d.zones[i], before.zone(d.zones[i].Spec.Name)
-		if z.Zone == nil || old == nil || old.Zone == nil || old.Zone == z.Zone {
+		hasPrevious := old != nil && old.Zone != nil
+		changed := hasPrevious && z.Zone != nil && z.Zone != old.Zone
+		if !changed {
 			continue
 		}
 		if _, err := config.CheckZones(d.settings, []*zones.Zone{z.Zone}); err != nil {
