@@ -36,7 +36,8 @@ func (x xattr) equal(y xattr) bool {
 const accessACL = "system.posix_acl_access"
 
 func (a attributes) equal(b attributes) bool {
-	return a.mode == b.mode && a.user == b.user && a.group == b.group && a.modified.Equal(b.modified) &&
+	sameAccess := a.mode == b.mode && a.user == b.user && a.group == b.group
+	return sameAccess && a.modified.Equal(b.modified) &&
 		slices.EqualFunc(a.extended, b.extended, xattr.equal)
 }
 

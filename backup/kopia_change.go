@@ -212,11 +212,12 @@ func (c *comparison) entries(ctx context.Context, before, now file) (err error) 
 // in each run. Its blocks may have moved to another large file, like those of a rotated log.
 func (c *comparison) files(ctx context.Context, before, now file) (err error) {
 	had, has := before.path != "" && before.mode.IsRegular(), now.path != "" && now.mode.IsRegular()
+	inBoth := had && has
 	switch {
-	case had && has && before.size >= fewBytes:
+	case inBoth && before.size >= fewBytes:
 		err = c.countBlocks(ctx, before, 1)
-	case had && has && before.size < now.size && c.beginsWith(ctx, before, now):
-		return nil
+	case inBoth && before.size < now.size && c.beginsWith(ctx, before, now):
+		return nil // appending loses no data
 	case had:
 		c.gone[version{before.id, before.size}]++
 	}
@@ -270,12 +271,16 @@ func (c *comparison) folders(ctx context.Context, before, now file) error {
 	if before.mode.IsDir() {
 		had, _ := before.contents()
 		has, _ := now.contents()
-		c.emptied = c.emptied || had > 0 && (has == 0 || !now.mode.IsDir())
+		nothingLeft := has == 0 || !now.mode.IsDir()
+		c.emptied = c.emptied || had > 0 && nothingLeft
 	}
 	had, has := c.cursor(ctx, before), c.cursor(ctx, now)
 	defer had.stop()
 	defer has.stop()
-	for (had.path != "" || has.path != "") && had.err == nil && has.err == nil {
+	for had.path != "" || has.path != "" {
+		if had.err != nil || has.err != nil {
+			break
+		}
 		next := has.path
 		if had.before(next) {
 			next = had.path
@@ -325,7 +330,9 @@ func (c *comparison) machines(ctx context.Context, good, now Point) error {
 	for _, d := range good.Machine.Disks {
 		lost, err := c.lostData(ctx, good, now, d.Name, d.Name)
 		for _, other := range now.Machine.Disks {
-			if err == nil && lost > d.Data/2 && other.Name != d.Name && other.Size == d.Size {
+			mostlyLost := err == nil && lost > d.Data/2
+			mayBeRenamed := other.Name != d.Name && other.Size == d.Size
+			if mostlyLost && mayBeRenamed {
 				var less int64
 				less, err = c.lostData(ctx, good, now, d.Name, other.Name)
 				lost = min(lost, less)

@@ -341,7 +341,9 @@ func (r *Repository) holdsPortion(ctx context.Context, h handle, p portion) bool
 	end := p.from
 	for _, b := range p.blocks {
 		data = slices.Grow(data[:0], int(b.size))[:b.size]
-		if _, err := f.ReadAt(data, b.offset); err != nil || r.hash(data) != b.id || !hasZeros(ctx, f, end, b.offset) || ctx.Err() != nil {
+		_, err := f.ReadAt(data, b.offset)
+		hasBlock := err == nil && r.hash(data) == b.id
+		if !hasBlock || !hasZeros(ctx, f, end, b.offset) || ctx.Err() != nil {
 			return false
 		}
 		end = b.offset + b.size

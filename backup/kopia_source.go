@@ -263,8 +263,10 @@ func (r *reading) file(ctx context.Context, h handle, f, before file) (_ file, e
 // unchangedSince reports whether a regular file has the content that it had. The time of modification does not prove that:
 // programs reset it, and another file with the same time can take its place.
 func (f file) unchangedSince(before file) bool {
-	return f.inode.Changed != 0 && f.inode.Changed == before.inode.Changed && f.inode.Number == before.inode.Number &&
-		f.size == before.size && f.mode == before.mode && f.modified.Equal(before.modified)
+	sameChangeTime := f.inode.Changed != 0 && f.inode.Changed == before.inode.Changed
+	sameInode := f.inode.Number == before.inode.Number
+	sameStatus := f.size == before.size && f.mode == before.mode && f.modified.Equal(before.modified)
+	return sameChangeTime && sameInode && sameStatus
 }
 
 // read stores the content of a regular file or block device, and notes if it changes meanwhile.
@@ -285,10 +287,14 @@ func (r *reading) read(ctx context.Context, h handle, f file) (file, error) {
 	}
 	r.progress.Done(1, 0)
 	now, err := in.Stat()
-	if err == nil && now.Mode().IsRegular() && (now.Size() != size || !now.ModTime().Equal(f.modified)) {
+	if err != nil {
+		return f, err
+	}
+	changed := now.Size() != size || !now.ModTime().Equal(f.modified)
+	if now.Mode().IsRegular() && changed {
 		r.change(f.path)
 	}
-	return f, err
+	return f, nil
 }
 
 func (r *reading) change(path string) {

@@ -86,7 +86,8 @@ type sectionKey struct{}
 func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
 	err := s.read(ctx, id, offset, length, out)
 	isSession := strings.HasPrefix(string(id), "s")
-	if err != nil && isSession && !errors.Is(err, blob.ErrBlobNotFound) && sweepOf(ctx, id).note(err) == nil {
+	unreadable := err != nil && !errors.Is(err, blob.ErrBlobNotFound)
+	if isSession && unreadable && sweepOf(ctx, id).note(err) == nil {
 		return blob.ErrBlobNotFound // the sweep deletes nothing now
 	}
 	return err
@@ -94,9 +95,12 @@ func (s *storage) GetBlob(ctx context.Context, id blob.ID, offset, length int64,
 
 func (s *storage) read(ctx context.Context, id blob.ID, offset, length int64, out blob.OutputBuffer) error {
 	out.Reset()
-	if p, _ := ctx.Value(sectionKey{}).(*section); p != nil && p.pack == id && length >= 0 && offset >= p.offset && offset+length <= p.offset+int64(len(p.data)) {
-		_, err := out.Write(p.data[offset-p.offset:][:length])
-		return err
+	if p, _ := ctx.Value(sectionKey{}).(*section); p != nil && p.pack == id {
+		inSection := length >= 0 && offset >= p.offset && offset+length <= p.offset+int64(len(p.data))
+		if inSection {
+			_, err := out.Write(p.data[offset-p.offset:][:length])
+			return err
+		}
 	}
 	if offset < 0 {
 		return blob.ErrInvalidRange

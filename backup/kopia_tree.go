@@ -272,7 +272,9 @@ func decodeListing(d *json.Decoder, self *extra) iter.Seq2[entry, error] {
 // child returns an entry of the folder at a path as a file.
 func (r *Repository) child(ctx context.Context, folder string, e entry) (file, error) {
 	name := cmp.Or(string(e.RawName), e.Name)
-	if name == "" || name == "." || name == ".." || strings.Contains(name, "/") {
+	// A path in place of a name could make a restore write outside of the folder.
+	isPath := name == "." || name == ".." || strings.Contains(name, "/")
+	if name == "" || isPath {
 		return file{}, damaged(fmt.Errorf("found %q, expected the name of a file", name))
 	}
 	f := e.file(path.Join(folder, name))

@@ -387,7 +387,8 @@ func (r *Repository) intactManifests(ctx context.Context) (all []*snapshot.Manif
 	})
 	for _, e := range latest {
 		m := &snapshot.Manifest{}
-		if !e.Deleted && e.Labels[manifest.TypeLabelKey] == snapshot.ManifestType && json.Unmarshal(e.Data, m) == nil && m.Source == source {
+		liveSnapshot := !e.Deleted && e.Labels[manifest.TypeLabelKey] == snapshot.ManifestType
+		if liveSnapshot && json.Unmarshal(e.Data, m) == nil && m.Source == source {
 			m.ID = e.ID
 			all = append(all, m)
 		}

@@ -128,8 +128,13 @@ func (i Inspector) Repository(ctx context.Context, o Options) (found Inspected, 
 	}
 	named, err := i.readRepaired(ctx, o, &found)
 	found.Packs = slices.DeleteFunc(found.Packs, func(t Tampering) bool { return !named[i.name(t.First.Key)] })
-	// A store that fails may hide an earlier change. Other errors must not look as if nothing was changed.
-	if errors.Is(err, errStore) || ctx.Err() != nil || len(found.Index)+len(found.Packs) == 0 && !errors.Is(err, ErrNone) {
+	// A store that fails may hide an earlier change.
+	if errors.Is(err, errStore) || ctx.Err() != nil {
+		return found, err
+	}
+	// Other errors must not look as if nothing was changed.
+	nothingFound := len(found.Index)+len(found.Packs) == 0
+	if nothingFound && !errors.Is(err, ErrNone) {
 		return found, err
 	}
 	return found, nil

@@ -323,18 +323,21 @@ func (r *restore) makeFolder(at string) (made bool, err error) {
 
 // prepare readies a folder for its files. If that fails, so do the files or finish, which report it.
 func (r *restore) prepare(h handle, f file, made bool) {
-	wanted := r.hasFolder() && within(f.path, r.Prefix) // otherwise it only leads to the wanted files
-	switch now, err := h.Stat(); {
-	case wanted && !made && err == nil:
+	wanted := r.hasFolder() && within(f.path, r.Prefix)
+	onTheWay := !wanted && r.hasFolder() // it only leads to the wanted files
+	now, err := h.Stat()
+	existed := !made && err == nil
+	switch {
+	case wanted && existed:
 		// It loses the rights that it will not have at the end, because the modes of its files may rely on that.
 		_ = os.Chmod(h.path(), now.Mode()&(f.mode|^fs.ModePerm)|0o700)
-	case !wanted && !made && r.hasFolder() && err == nil && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
+	case onTheWay && existed && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
 		// An earlier restore of another path can have made it read-only. Only its owner can lift that, until the end.
 		if own, err := h.describe(); err == nil && own.user == os.Geteuid() && os.Chmod(h.path(), own.mode|0o700) == nil {
 			own.path = f.path
 			r.folders = append(r.folders, own)
 		}
-	case !wanted && made && r.hasFolder():
+	case onTheWay && made:
 		// If the restore is interrupted, the next one takes it for a folder of the operator, and leaves it as it is.
 		open := f.attributes
 		open.mode |= 0o700

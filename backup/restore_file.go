@@ -80,10 +80,14 @@ func (r *restore) makeRoom(folder handle, f file, content layout, link bool) (pr
 	}
 	defer h.close()
 	now, err := h.describe()
+	sameTypeAndSize := now.mode.Type() == f.mode.Type() && now.size == f.size
+	sameTarget := now.link == f.link && now.device == f.device
+	looksSame := err == nil && sameTypeAndSize && sameTarget
 	// A file with other names, perhaps outside of the destination, must not be changed in place.
-	same := err == nil && !(now.inode.Shared && r.Overwrite) && !(link && r.Overwrite) &&
-		now.mode.Type() == f.mode.Type() && now.size == f.size && now.link == f.link && now.device == f.device &&
-		(!now.inode.Shared || now.equal(f.attributes)) && r.repository.holds(r.ctx, h, content)
+	changesOtherNames := now.inode.Shared && !now.equal(f.attributes)
+	replacedAnyway := r.Overwrite && (now.inode.Shared || link)
+	reusable := looksSame && !changesOtherNames && !replacedAnyway
+	same := reusable && r.repository.holds(r.ctx, h, content)
 	switch {
 	case same && !link && !now.equal(f.attributes):
 		r.setAttributes(h, f)

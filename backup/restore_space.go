@@ -58,7 +58,10 @@ func (d *demand) enter(f file) bool {
 	d.folders[f.path] = d.folders[path.Dir(f.path)]
 	_ = d.root.with(f.path, func(h handle) error { // it may not exist yet
 		var s unix.Statfs_t
-		if volume := volumeOf(h); d.spaces[volume] == nil && unix.Fstatfs(h.fd(), &s) == nil && s.Blocks > 0 && s.Bsize > 0 {
+		volume := volumeOf(h)
+		newVolume := d.spaces[volume] == nil && unix.Fstatfs(h.fd(), &s) == nil
+		reportsSize := s.Blocks > 0 && s.Bsize > 0
+		if newVolume && reportsSize {
 			if os.Geteuid() == 0 { // it may use the reserved blocks
 				s.Bavail = s.Bfree
 			}
@@ -88,9 +91,11 @@ func (d *demand) start(f file, content layout) sink {
 		defer h.close()
 		err = unix.Fstat(h.fd(), &now)
 		used := now.Blocks * 512
-		// A file with the right content needs no space. Reading it takes long, so that is left out while the space is ample.
-		if now.Size == f.size && now.Nlink == 1 && now.Mode&unix.S_IFMT == unix.S_IFREG &&
-			(size > used+1<<20 || size > (s.free-s.needed)/2) && d.repository.holds(d.ctx, h, content) {
+		mayBeSame := now.Size == f.size && now.Nlink == 1 && now.Mode&unix.S_IFMT == unix.S_IFREG
+		// A file with the right content needs no space. Reading it takes long, so that is left out
+		// while the space is ample.
+		spaceMatters := size > used+1<<20 || size > (s.free-s.needed)/2
+		if mayBeSame && spaceMatters && d.repository.holds(d.ctx, h, content) {
 			size = 0
 			return nil
 		}

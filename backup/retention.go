@@ -65,7 +65,13 @@ func (r Retention) nextLogFrom(points []Point, held func(Point) bool, restores [
 	expired := r.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil, now)
 	for _, p := range onlyGood(points) {
 		stays := !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) })
-		if stays && p.End.After(from) && !p.End.After(limit) && !slices.ContainsFunc(restores, p.Start().Before) {
+		advances := p.End.After(from)
+		oldEnough := !p.End.After(limit)
+		if !stays || !advances || !oldEnough {
+			continue
+		}
+		restoredSince := slices.ContainsFunc(restores, p.Start().Before)
+		if !restoredSince {
 			from = p.End
 		}
 	}

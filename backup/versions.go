@@ -71,10 +71,14 @@ func (i Inspector) Changed(ctx context.Context, h store.History, rewritten func(
 	original := func(v store.Version) bool { return !v.Marker && v.ETag == contents[len(contents)-1].ETag }
 	good := slices.IndexFunc(h, original)
 	if good > 0 && slices.ContainsFunc(contents, func(v store.Version) bool { return !original(v) }) {
-		switch signed, err := i.lastSigned(ctx, h); {
-		case err != nil:
+		signed, err := i.lastSigned(ctx, h)
+		if err != nil {
 			return nil, err
-		case signed != 0 && (signed < 0 || !i.AllSign) && !h[0].Marker && rewritten():
+		}
+		currentUnsigned := signed != 0 && !h[0].Marker
+		signatureOptional := signed < 0 || !i.AllSign
+		switch {
+		case currentUnsigned && signatureOptional && rewritten():
 			good = 0
 		case signed >= 0:
 			good = signed
@@ -183,10 +187,13 @@ func (i Inspector) lastSigned(ctx context.Context, h store.History) (int, error)
 		if v.Marker {
 			continue
 		}
-		switch is, err := i.signed(ctx, v); {
+		is, err := i.signed(ctx, v)
+		// Versions expire, so a missing version is no failure.
+		unavailable := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable)
+		switch {
 		case errors.Is(err, store.ErrCredentials): // it may be encrypted with the key of an attacker
 			refused = err
-		case is, err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrUnreadable): // versions expire
+		case is, err != nil && !unavailable:
 			return n, err
 		default:
 			read = true

@@ -46,7 +46,9 @@ func parsePiece(o store.Object, prefix string) (Piece, error) {
 	a, err := strconv.ParseUint(from, 16, 64)
 	b, err2 := strconv.ParseUint(to, 16, 64)
 	p := Piece{stream, a, b}
-	if err != nil || err2 != nil || b <= a || b-a > readLimit || prefix+p.key() != o.Key {
+	parsed := err == nil && err2 == nil
+	validLength := b > a && b-a <= readLimit
+	if !parsed || !validLength || prefix+p.key() != o.Key {
 		return Piece{}, fmt.Errorf("found the object %s, expected a piece of a log", o.Key)
 	}
 	return p, nil
@@ -372,7 +374,8 @@ func parsePosition(text string) (stream string, offset uint64, err error) {
 func Distance(from, to string) uint64 {
 	stream, a, err := parsePosition(from)
 	other, b, err2 := parsePosition(to)
-	if err != nil || err2 != nil || other != stream || b < a {
+	sameStream := err == nil && err2 == nil && other == stream
+	if !sameStream || b < a {
 		return 0
 	}
 	return b - a

@@ -66,7 +66,8 @@ func (s *eventScanner) scan(path string, after uint64) (statements bool, _ error
 		}
 		if intact {
 			head, _ := r.Peek(min(int(length), r.Size())) // checksumMatches finds an error too
-			statements = len(head) >= eventHeader && s.note(head) && end > after || statements
+			byStatement := len(head) >= eventHeader && s.note(head)
+			statements = statements || byStatement && end > after
 			intact = s.checksumMatches(r, length)
 		}
 		if !intact {

@@ -81,7 +81,9 @@ func (c *serverClock) now() time.Time { return c.server.Add(time.Since(c.local) 
 func (c *serverClock) misdates(created, previous uint32) bool {
 	now := c.now().Unix()
 	setBack := int64(previous) > now // then all new files are out of order
-	return !c.server.IsZero() && (int64(created) > now || created < previous && !setBack)
+	inFuture := int64(created) > now
+	outOfOrder := created < previous && !setBack
+	return !c.server.IsZero() && (inFuture || outOfOrder)
 }
 
 const (

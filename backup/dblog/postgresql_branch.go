@@ -71,7 +71,9 @@ const (
 func standingOf(system string, now history, all [][]history) standing {
 	last, everywhere := all[len(all)-1], slices.Concat(all...)
 	same := func(h history) bool { return h.timeline == now.timeline && bytes.Equal(h.text, now.text) }
-	if len(last) == 0 && now.timeline == 1 || len(last) > 0 && same(last[len(last)-1]) {
+	onFirstTimeline := len(last) == 0 && now.timeline == 1 // it has no history
+	onLastTimeline := len(last) > 0 && same(last[len(last)-1])
+	if onFirstTimeline || onLastTimeline {
 		return storedServer
 	}
 	line, _ := parseHistory(now.text, now.timeline) // the caller has parsed it
@@ -123,7 +125,8 @@ func (s *stream) join(ctx context.Context, system string, timeline int32) (gener
 	}
 	// A database from before a major upgrade has its own streams, and the later base backups do not lead to it.
 	otherSystem := s.Last.Position != "" && !strings.HasPrefix(s.Last.Position, system)
-	if is == formerServer || is == unrelatedServer || is == restoredServer && otherSystem {
+	breaksOrder := is == formerServer || is == unrelatedServer // of the timelines in a generation
+	if breaksOrder || is == restoredServer && otherSystem {
 		if generation, err = s.Log.addGeneration(ctx, system); err != nil {
 			return "", nil, err
 		}

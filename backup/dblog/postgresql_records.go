@@ -94,7 +94,11 @@ func commitTime(r []byte) (time.Time, bool) {
 		commit         = 0x00
 		commitPrepared = 0x30
 	)
-	if len(r) < recordHeader || r[17] != transactions || r[16]&operation != commit && r[16]&operation != commitPrepared {
+	if len(r) < recordHeader || r[17] != transactions {
+		return time.Time{}, false
+	}
+	isCommit := r[16]&operation == commit || r[16]&operation == commitPrepared
+	if !isCommit {
 		return time.Time{}, false
 	}
 	data := mainData(r)

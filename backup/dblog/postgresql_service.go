@@ -93,7 +93,9 @@ func (c *serviceFiles) mergeSystemSettings(host, backup []setting) {
 	})
 	for _, s := range host {
 		runsCode := foreignSetting.MatchString(s.name) || loadingSetting.MatchString(s.name)
-		drop := runsCode && unknown(s) || otherArchive && s.name == "archive_mode"
+		unknownCode := runsCode && unknown(s)
+		lacksCommand := otherArchive && s.name == "archive_mode"
+		drop := unknownCode || lacksCommand
 		c.add(autoConfig, s, !drop)
 		if !drop && unknown(s) && s.name != pairSetting {
 			c.differs = append(c.differs, s.name)
