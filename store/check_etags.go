@@ -62,7 +62,8 @@ func smallObjects(ctx context.Context, s Store, prefix string, o Object) (found 
 		if err != nil && !errors.As(err, new(*UnlistedError)) {
 			return nil, err
 		}
-		if other.MD5() != nil && other.Key != o.Key && other.Size > 0 && other.Size <= max(o.Size, large) {
+		small := other.Size > 0 && other.Size <= max(o.Size, large)
+		if other.MD5() != nil && other.Key != o.Key && small {
 			found = append(found, other)
 		}
 		if listed++; listed == mostListed {

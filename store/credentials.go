@@ -84,8 +84,11 @@ func (k *keychain) load() error {
 	if err != nil {
 		return fmt.Errorf("credentials: %w", err)
 	}
-	if was := k.read; was != nil && os.SameFile(now, was) && now.ModTime().Equal(was.ModTime()) && now.Size() == was.Size() && now.Mode() == was.Mode() {
-		return nil
+	if was := k.read; was != nil && os.SameFile(now, was) {
+		sameContent := now.ModTime().Equal(was.ModTime()) && now.Size() == was.Size()
+		if sameContent && now.Mode() == was.Mode() {
+			return nil
+		}
 	}
 	from, err := readProfile(k.file, k.profile)
 	k.read = nil

@@ -37,7 +37,8 @@ const (
 // isInternal reports whether a key belongs to the directory itself.
 func isInternal(key string) bool {
 	inside := func(folder string) bool { return strings.HasPrefix(key, folder) }
-	return inside(temporary) || inside(uploads) || inside(sidecars) || key == lockFile
+	inOwnFolder := inside(temporary) || inside(uploads) || inside(sidecars)
+	return inOwnFolder || key == lockFile
 }
 
 // OpenDir returns the directory as a store. Only the paths of the root and of the named folders, which end with "/", may
@@ -93,8 +94,11 @@ func checkFileKey(key string) error {
 
 // isFolderKey reports whether a key can be that of a folder in a tree. The root has the empty key.
 func (d *directory) isFolderKey(key string) bool {
+	if d.tree == nil {
+		return false
+	}
 	path, isFolder := strings.CutSuffix(key, "/")
-	return d.tree != nil && (key == "" || isFolder && checkKey(path) == "")
+	return key == "" || isFolder && checkKey(path) == ""
 }
 
 // checkKey returns ErrKey if the directory cannot have an object with a key.
@@ -283,7 +287,9 @@ func (d *directory) wrap(action, key string, err error) error {
 		return fmt.Errorf("%s: %w", d.root, err) // it concerns all keys, and no permission would help
 	case errors.Is(err, fs.ErrNotExist):
 		kind = ErrNotFound
-	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.EISDIR), errors.Is(err, unix.ENOTEMPTY), errors.Is(err, fs.ErrExist):
+	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.EISDIR): // an entry of another type
+		kind = ErrInTheWay
+	case errors.Is(err, unix.ENOTEMPTY), errors.Is(err, fs.ErrExist): // the name is taken
 		kind = ErrInTheWay
 	case errors.Is(err, unix.ENAMETOOLONG), errors.Is(err, unix.EILSEQ):
 		kind = ErrKey

@@ -284,7 +284,9 @@ func (w *way) clear(remove bool) error {
 		return nil
 	case err != nil:
 		return err
-	case w.complete() && replaceable, !w.complete() && s.mode.IsDir():
+	case w.complete() && replaceable: // the entry at the key itself
+		return nil
+	case !w.complete() && s.mode.IsDir(): // a folder on the way to the key
 		return nil
 	case !remove:
 		return inTheWay(w.keyOf(len(w.folders)-1) + name)

@@ -73,7 +73,9 @@ func (i *idleness) end() {
 // keep renews the lease. A released lease is only read, unless it has an outdated state or must show that its last owner
 // still runs. ErrChanged means that another node owns the lease.
 func (l *Lease) keep(ctx context.Context) error {
-	if l.now.Idle() && l.idle.begin() && time.Since(l.renewed) < idleRenew && bytes.Equal(l.State(), l.published) {
+	staysReleased := l.now.Idle() && l.idle.begin()
+	renewedRecently := time.Since(l.renewed) < idleRenew
+	if staysReleased && renewedRecently && bytes.Equal(l.State(), l.published) {
 		return l.confirm(ctx)
 	}
 	return l.renew(ctx)

@@ -109,7 +109,9 @@ func (p permissions) regrouped(depth, group int, hasACL bool) permissions {
 	}
 	former := all[top].group
 	for i := top; i < len(all); i++ {
-		if all[i].group == noGroup && hasACL || all[i].group != noGroup && all[i].group == former {
+		coveredByACL := all[i].group == noGroup && hasACL
+		inFormerGroup := all[i].group != noGroup && all[i].group == former
+		if coveredByACL || inFormerGroup {
 			all[i].group = group
 		}
 	}

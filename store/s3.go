@@ -317,8 +317,10 @@ func (b *bucket) Put(ctx context.Context, w Write) (Object, error) {
 		}
 		return Object{}, err
 	}
-	// While versioning is suspended, all versions have the same ID. Without permission, a lifecycle rule deletes them.
-	if w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces && time.Since(time.Unix(b.denied.Load(), 0)).Abs() > time.Hour {
+	// While versioning is suspended, all versions have the same ID.
+	leavesOldVersion := w.Replaces != "" && u.VersionID != "" && u.VersionID != w.Replaces
+	// Without permission, a lifecycle rule deletes old versions.
+	if leavesOldVersion && time.Since(time.Unix(b.denied.Load(), 0)).Abs() > time.Hour {
 		err := b.core.RemoveObject(ctx, b.name, w.Key, minio.RemoveObjectOptions{VersionID: w.Replaces})
 		if minio.ToErrorResponse(err).Code == "AccessDenied" {
 			b.denied.Store(time.Now().Unix())

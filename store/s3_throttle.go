@@ -52,7 +52,11 @@ func (t *throttle) RoundTrip(req *http.Request) (*http.Response, error) {
 			req.Body = io.NopCloser(bytes.NewReader(body))
 		}
 		resp, err := t.next.RoundTrip(req)
-		if err != nil || !t.overloaded(req, resp) || !repeatable || time.Now().After(end) || t.hopeless() {
+		throttled := err == nil && t.overloaded(req, resp)
+		if !throttled || !repeatable {
+			return resp, err
+		}
+		if time.Now().After(end) || t.hopeless() {
 			return resp, err
 		}
 		if _ = resp.Body.Close(); !supervise.Sleep(req.Context(), pauses.NextBackOff()) {

@@ -142,8 +142,9 @@ func (h History) sorted() History {
 // an old version with the time of its replacement, and a delete marker with that of the deleted version.
 func ulidTime(id string) time.Time {
 	const digits, length, timeDigits = "0123456789ABCDEFGHJKMNPQRSTVWXYZ", 26, 10
-	if len(id) != length || !strings.HasPrefix(id, "01") && !strings.HasPrefix(id, "02") || strings.Trim(id, digits) != "" {
-		return time.Time{} // these prefixes are the years 2004 to 2074
+	plausibleYear := strings.HasPrefix(id, "01") || strings.HasPrefix(id, "02") // 2004 to 2074
+	if len(id) != length || !plausibleYear || strings.Trim(id, digits) != "" {
+		return time.Time{}
 	}
 	var ms int64
 	for _, c := range id[:timeDigits] {

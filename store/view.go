@@ -50,7 +50,9 @@ func checkStart(ctx context.Context, b Versioner, prefix string, t time.Time) er
 		if first.IsZero() || oldest.Written.Before(first) {
 			first = oldest.Written
 		}
-		reached, versions = reached || !oldest.After(t), versions || len(h) > 1 || oldest.Version != "" && oldest.Version != "null"
+		hasVersionID := oldest.Version != "" && oldest.Version != "null"
+		reached = reached || !oldest.After(t)
+		versions = versions || len(h) > 1 || hasVersionID
 		if reached && versions { // an attacker may have suspended the versioning
 			return nil
 		}
