@@ -95,7 +95,11 @@ func readFiles(d *libvirtxml.Domain) map[string]string {
 		files[codeElement] = l.Path
 	}
 	for _, shared := range d.Devices.Filesystems {
-		if s := shared.Source; s != nil && s.Mount != nil && (files["devices/filesystem"] == "" || isMissing(s.Mount.Dir)) {
+		s := shared.Source
+		if s == nil || s.Mount == nil {
+			continue
+		}
+		if files["devices/filesystem"] == "" || isMissing(s.Mount.Dir) {
 			files["devices/filesystem"] = s.Mount.Dir
 		}
 	}
@@ -120,7 +124,9 @@ func replacePorts(v *libvirtxml.DomainDeviceList) (changes []string) {
 		case s == nil:
 		case s.UNIX != nil && channel && lacksFolder(s.UNIX.Path):
 			s.UNIX.Path = "" // libvirt chooses
-		case s.UNIX != nil && lacksFolder(s.UNIX.Path), s.File != nil && lacksFolder(s.File.Path):
+		case s.UNIX != nil && lacksFolder(s.UNIX.Path):
+			*s = libvirtxml.DomainChardevSource{Pty: new(libvirtxml.DomainChardevSourcePty)}
+		case s.File != nil && lacksFolder(s.File.Path):
 			*s = libvirtxml.DomainChardevSource{Pty: new(libvirtxml.DomainChardevSourcePty)}
 		}
 	}

@@ -172,7 +172,8 @@ func (f *filter) prune(e *element, at string) {
 		}
 		kept := passes(name, strings.TrimSpace(child.Text))
 		f.prune(child, strings.TrimPrefix(at+"/"+name, "/")) // also if it is removed: one dry run names all
-		if !kept && at == "devices" && (child.XMLName.Local == "serial" || child.XMLName.Local == "console") {
+		isPort := at == "devices" && (child.XMLName.Local == "serial" || child.XMLName.Local == "console")
+		if !kept && isPort {
 			child.Type, kept = "pty", true // a guest may need its port
 			child.Children = only(child.Children, func(e *element) bool { return e.XMLName.Local != "source" })
 		}

@@ -242,7 +242,9 @@ func (b *backup) chooseDisks(s *Snapshot, disks []libvirtxml.DomainDisk, base Ba
 		device := d.Target.Dev
 		reason := faults[device]
 		switch {
-		case b.NoCheckpoints, !slices.Contains(b.checkpoints.devices, device), reason != "" && !b.checkpoints.canTrack(device):
+		case b.NoCheckpoints, !slices.Contains(b.checkpoints.devices, device):
+			reason = NoBitmaps
+		case reason != "" && !b.checkpoints.canTrack(device): // a new bitmap would fail too
 			reason = NoBitmaps
 		case reason == "" && !endsWith(chainOf(d), base.Images[device]): // the bitmaps of all disks have the same name
 			reason = OtherImage

@@ -96,7 +96,11 @@ func (c checkpoints) keepOnly(keep string) error {
 	}
 	for _, name := range names {
 		suffix, own := strings.CutPrefix(name, c.name(""))
-		if !own || strings.Contains(suffix, ".") || name == keep || c.machine.deleteCheckpoint(name) == nil {
+		inSeries := own && !strings.Contains(suffix, ".")
+		if !inSeries || name == keep {
+			continue
+		}
+		if c.machine.deleteCheckpoint(name) == nil {
 			continue
 		}
 		for _, d := range c.devices {

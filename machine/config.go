@@ -21,8 +21,8 @@ type Place struct {
 
 // Equal reports whether two places have the same settings.
 func (at Place) Equal(o Place) bool {
-	return at.Pool == o.Pool && at.CPUs == o.CPUs && at.Memory == o.Memory && maps.Equal(at.Networks, o.Networks) &&
-		slices.Equal(at.Allow, o.Allow)
+	sameResources := at.Pool == o.Pool && at.CPUs == o.CPUs && at.Memory == o.Memory
+	return sameResources && maps.Equal(at.Networks, o.Networks) && slices.Equal(at.Allow, o.Allow)
 }
 
 // URI is the address of a libvirt daemon on this host: qemu:///system or qemu:///session, optionally with the parameter
@@ -38,7 +38,10 @@ func (u URI) Validate() error {
 // parse returns the name by which the daemon knows its driver, and the sockets on which it may listen.
 func (u URI) parse() (name string, sockets []string, err error) {
 	p, err := url.Parse(string(u))
-	if err != nil || p.Scheme != "qemu" && p.Scheme != "qemu+unix" || p.Host != "" || p.Path != "/system" && p.Path != "/session" {
+	isQEMU := err == nil && (p.Scheme == "qemu" || p.Scheme == "qemu+unix")
+	local := isQEMU && p.Host == ""
+	knownDaemon := local && (p.Path == "/system" || p.Path == "/session")
+	if !knownDaemon {
 		return "", nil, fmt.Errorf("found %q, expected the libvirt on the node's own host: qemu:///system or qemu:///session", u)
 	}
 	name = "qemu://" + p.Path

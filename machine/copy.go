@@ -170,7 +170,8 @@ func (e *Export) advance(m Machine, live *libvirtxml.Domain, remote []string, c 
 		}
 	}
 	next := len(idle) > 0 && len(idle) == len(remote) // one job at a time: two that end together can crash QEMU (ADR 54)
-	if !next || !start || full || c.State != CopyReading && c.State != CopyDamaged {
+	canCopy := !full && (c.State == CopyReading || c.State == CopyDamaged)
+	if !next || !start || !canCopy {
 		return nil
 	}
 	disk := slices.MinFunc(idle, func(a, b string) int { return e.pulled[a].Compare(e.pulled[b]) }) // a damaged disk must not block others
@@ -198,7 +199,11 @@ func (e *Export) complete(m Machine, live *libvirtxml.Domain, remote []string) e
 			delete(e.flushed, name)
 			continue
 		}
-		if e.flushed[name] || fileOf(disk) == "" || isDrive(disk) || !isQcow2(disk) {
+		if e.flushed[name] {
+			continue
+		}
+		isQcow2Disk := fileOf(disk) != "" && !isDrive(disk) && isQcow2(disk)
+		if !isQcow2Disk {
 			continue
 		}
 		if err := m.flush(disk.Source.Index); err != nil {

@@ -49,7 +49,8 @@ func (h Host) firmwareFor(f Firmware, at Place) (_ Firmware, found bool) {
 		return f, true
 	}
 	i := slices.IndexFunc(h.Firmware, func(o Firmware) bool {
-		return o.Arch == f.Arch && o.Secure == f.Secure && (f.Variables == 0 || o.Variables == f.Variables)
+		variablesFit := f.Variables == 0 || o.Variables == f.Variables
+		return o.Arch == f.Arch && o.Secure == f.Secure && variablesFit
 	})
 	if i < 0 {
 		return f, false
@@ -103,7 +104,11 @@ func installedFirmware() (all []Firmware) {
 	for _, path := range paths {
 		var d descriptor
 		text, err := bounded.ReadFile(path, 64<<10)
-		if err != nil || json.Unmarshal(text, &d) != nil || d.Mapping.Executable.Format != "raw" || len(d.Targets) == 0 {
+		if err != nil || json.Unmarshal(text, &d) != nil {
+			continue
+		}
+		usable := d.Mapping.Executable.Format == "raw" && len(d.Targets) > 0
+		if !usable {
 			continue
 		}
 		if variables, err := os.Stat(d.Mapping.Template.Filename); err == nil {

@@ -52,7 +52,10 @@ func (h Home) complete(d *libvirtxml.Domain, at Place) bool {
 	}
 	d.SecLabel, d.QEMUCommandline, d.QEMUOverride, d.LaunchSecurity = former.SecLabel, former.QEMUCommandline, former.QEMUOverride, former.LaunchSecurity
 	d.SysInfo, d.Resource = former.SysInfo, former.Resource
-	if at.CPUs == 0 && at.Memory == 0 && d.VCPU != nil && former.VCPU.Value == d.VCPU.Value && former.Memory.Value == d.Memory.Value {
+	resized := at.CPUs != 0 || at.Memory != 0
+	sameCPUs := !resized && d.VCPU != nil && former.VCPU.Value == d.VCPU.Value
+	// The former tuning fits only the former number of processors and size of memory.
+	if sameCPUs && former.Memory.Value == d.Memory.Value {
 		d.VCPU, d.CPUTune, d.NUMATune, d.MemoryBacking = former.VCPU, former.CPUTune, former.NUMATune, former.MemoryBacking
 	}
 	h.completeDevices(d.Devices)

@@ -213,8 +213,10 @@ func (m Machine) thaw() (int32, error) { return m.rpc.DomainFsthaw(m.domain, nil
 
 // unanswered reports whether the guest agent may still carry out a command that has failed.
 func unanswered(err error) bool {
-	return !errors.As(err, new(libvirt.Error)) || hasCode(err, libvirt.ErrAgentUnresponsive) ||
+	fromDaemon := errors.As(err, new(libvirt.Error))
+	noAgentReply := hasCode(err, libvirt.ErrAgentUnresponsive) ||
 		hasCode(err, libvirt.ErrAgentUnsynced) || hasCode(err, libvirt.ErrAgentCommandTimeout)
+	return !fromDaemon || noAgentReply
 }
 
 func hasCode(err error, code libvirt.ErrorNumber) bool {

@@ -16,8 +16,11 @@ import (
 func parseDefinition(text string) (*libvirtxml.Domain, error) {
 	d := new(libvirtxml.Domain)
 	err := d.Unmarshal(text)
-	if err == nil && (d.OS == nil || d.OS.Type == nil || d.Memory == nil || d.Devices == nil ||
-		slices.ContainsFunc(d.Devices.Disks, func(disk libvirtxml.DomainDisk) bool { return disk.Target == nil })) {
+	hasOS := d.OS != nil && d.OS.Type != nil
+	hasHardware := d.Memory != nil && d.Devices != nil
+	lacksTarget := func(disk libvirtxml.DomainDisk) bool { return disk.Target == nil }
+	complete := hasOS && hasHardware && !slices.ContainsFunc(d.Devices.Disks, lacksTarget)
+	if err == nil && !complete {
 		err = errors.New("expected os, memory, devices and the target of each disk")
 	}
 	if err != nil {
@@ -106,7 +109,12 @@ func (at Place) apply(d *libvirtxml.Domain) {
 			v.Port, v.AutoPort = 0, "yes"
 			listenHere(&v.Listen, v.Listeners)
 		}
-		if s := g.Spice; s != nil && (s.Port > 0 || s.TLSPort > 0 || s.AutoPort == "yes") {
+		s := g.Spice
+		if s == nil {
+			continue
+		}
+		usesPort := s.Port > 0 || s.TLSPort > 0 || s.AutoPort == "yes"
+		if usesPort {
 			s.Port, s.TLSPort, s.AutoPort = 0, 0, "yes"
 			listenHere(&s.Listen, s.Listeners)
 		}

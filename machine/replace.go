@@ -80,7 +80,11 @@ func EndTry(h *Hypervisor, name string) error {
 func turnOff(ctx context.Context, m Machine) error {
 	state, err := m.State()
 	var asked time.Time
-	for end := time.Now().Add(shutdownTime); err == nil && state == Running && time.Now().Before(end) && supervise.Sleep(ctx, 200*time.Millisecond); {
+	for end := time.Now().Add(shutdownTime); err == nil && state == Running; {
+		inTime := time.Now().Before(end)
+		if !inTime || !supervise.Sleep(ctx, 200*time.Millisecond) {
+			break
+		}
 		if time.Since(asked) > 5*time.Second { // a guest that boots, or is frozen, misses the request
 			asked, _ = time.Now(), m.Shutdown()
 		}

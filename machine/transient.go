@@ -232,6 +232,10 @@ func usesHost(d *libvirtxml.Domain) bool {
 	files := slices.ContainsFunc(d.SysInfo, func(info libvirtxml.DomainSysInfo) bool {
 		return info.FWCfg != nil && slices.ContainsFunc(info.FWCfg.Entry, func(e libvirtxml.DomainSysInfoEntry) bool { return e.File != "" })
 	})
-	return devices > 0 || files || d.OS.ACPI != nil || v.VSock != nil || d.QEMUCommandline != nil ||
-		len(only(v.TPMs, emulated)) < len(v.TPMs) || len(only(v.Memorydevs, plainMemory)) < len(v.Memorydevs)
+	hostTPM := len(only(v.TPMs, emulated)) < len(v.TPMs)
+	hostMemory := len(only(v.Memorydevs, plainMemory)) < len(v.Memorydevs)
+	hostResources := devices > 0 || files || d.OS.ACPI != nil
+	hostBackends := hostTPM || hostMemory
+	hostAccess := v.VSock != nil || d.QEMUCommandline != nil
+	return hostResources || hostBackends || hostAccess
 }

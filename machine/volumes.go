@@ -150,7 +150,9 @@ func newVolume(name, format string, size int64) libvirtxml.StorageVolume {
 func isVolume(path, prefix string) bool {
 	rest, has := strings.CutPrefix(filepath.Base(path), prefix+".")
 	disk, isDisk := strings.CutSuffix(rest, diskSuffix)
-	return has && (isDisk && !strings.Contains(disk, ".") || "."+rest == variablesSuffix)
+	ownDisk := isDisk && !strings.Contains(disk, ".")
+	isVariables := "."+rest == variablesSuffix
+	return has && (ownDisk || isVariables)
 }
 
 // Volumes returns the names of the volumes from Prepare with this prefix.

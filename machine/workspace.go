@@ -152,10 +152,11 @@ func (w workspace) checkSpace() error {
 // hasJob reports whether the backup job of the machine is that of this workspace.
 func (w workspace) hasJob(m Machine) (bool, error) {
 	job, err := m.backupJob()
-	if err != nil || job == nil || job.Pull == nil || job.Pull.Server == nil || job.Pull.Server.UNIX == nil {
+	if err != nil || job == nil {
 		return false, err
 	}
-	return job.Pull.Server.UNIX.Socket == w.socket(), nil
+	hasSocket := job.Pull != nil && job.Pull.Server != nil && job.Pull.Server.UNIX != nil
+	return hasSocket && job.Pull.Server.UNIX.Socket == w.socket(), nil
 }
 
 // endJob ends the job of this workspace, and never that of another program.
