@@ -130,7 +130,8 @@ func (c Config) markForeign(r plan.Run, command policy.Entry) plan.Run {
 	}
 	r.Drill = new(*r.Drill)
 	r.Drill.Foreign = foreign
-	if foreign && r.Owner != c.Node && !r.State.Final() && aborts(command) {
+	runsElsewhere := r.Owner != c.Node && !r.State.Final()
+	if foreign && runsElsewhere && aborts(command) {
 		r.Drill.Result, r.Drill.KeptUntil = plan.DrillCanceled, time.Time{}
 		r.State, r.Ended = plan.DrillCanceled, command.Stamp.Time()
 		r.Problem = fmt.Sprintf("ended by %s. %s has not confirmed that: delete %s there", command.Author, r.Owner, Folder(r))
@@ -163,7 +164,11 @@ func (m *Manager) Start(ctx context.Context, q Request) (plan.Run, error) {
 func Held(drills []plan.Run, now time.Time) (held []replication.Choice) {
 	const longest = 7 * 24 * time.Hour // the node of a drill may never return
 	for _, r := range drills {
-		if !r.State.Final() && (r.Drill.Result == "" || len(r.Drill.Machines) > 0) && now.Sub(r.Started) < longest+r.Drill.Keep {
+		if r.State.Final() {
+			continue
+		}
+		reading := r.Drill.Result == "" || len(r.Drill.Machines) > 0
+		if reading && now.Sub(r.Started) < longest+r.Drill.Keep {
 			held = append(held, r.Drill.Choices...)
 		}
 	}

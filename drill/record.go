@@ -104,17 +104,24 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 // decode returns the record of an entry, and whether it has the form of a drill. Other nodes than its
 // owner can only request a drill.
 func decode(e policy.Entry) (r plan.Run, valid bool) {
-	if e.Value.Decode(&r) != nil || r.ID != e.Key || r.Kind != plan.Drill || r.Drill == nil {
+	if e.Value.Decode(&r) != nil {
 		return r, false
 	}
-	request := e.Rank == 0 && r.State == plan.Running && len(r.Steps) == 0 && r.Drill.Result == ""
+	isDrill := r.Kind == plan.Drill && r.Drill != nil
+	if !isDrill || r.ID != e.Key {
+		return r, false
+	}
+	notStarted := r.State == plan.Running && len(r.Steps) == 0 && r.Drill.Result == ""
+	request := e.Rank == 0 && notStarted
 	if e.Stamp.Node != r.Owner && !request {
 		return r, false
 	}
 	r.Term, r.Version = uint32(e.Rank>>32), uint32(e.Rank) // the next record must exceed the rank
-	names := validName.MatchString(r.ID) && validName.MatchString(r.Plan) && validName.MatchString(string(r.Owner))
-	result := slices.Contains([]plan.State{"", plan.Done, plan.DrillFailed, plan.DrillCanceled}, r.Drill.Result)
-	return r, names && result && (r.State == plan.Running || r.State.Final()) && filepath.IsAbs(r.Drill.Dir) && r.Drill.Keep <= MaxKeep
+	validNames := validName.MatchString(r.ID) && validName.MatchString(r.Plan) && validName.MatchString(string(r.Owner))
+	knownResult := slices.Contains([]plan.State{"", plan.Done, plan.DrillFailed, plan.DrillCanceled}, r.Drill.Result)
+	validState := knownResult && (r.State == plan.Running || r.State.Final())
+	validSettings := filepath.IsAbs(r.Drill.Dir) && r.Drill.Keep <= MaxKeep
+	return r, validNames && validState && validSettings
 }
 
 // realRun returns a real run that has not moved its services yet, or that has started since a time; nil if there is
@@ -124,7 +131,12 @@ func (p *Plan) realRun(runs []plan.Run, since time.Time) *plan.Run {
 	i := slices.IndexFunc(runs, func(r plan.Run) bool {
 		here := slices.ContainsFunc(r.Restores, func(s plan.Restore) bool { return p.Places[s.Dataset] == r.To })
 		own := slices.ContainsFunc(p.plans(), func(part Plan) bool { return part.Name == r.Plan })
-		return (own || here) && (!r.State.Final() && r.Moved.IsZero() || r.Started.After(since) && r.Started.Before(time.Now()))
+		if !own && !here {
+			return false
+		}
+		beforeMove := !r.State.Final() && r.Moved.IsZero()
+		startedSince := r.Started.After(since) && r.Started.Before(time.Now())
+		return beforeMove || startedSince
 	})
 	if i < 0 {
 		return nil

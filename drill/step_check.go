@@ -183,7 +183,13 @@ func privateEntries(folder string) (list []string) {
 	entries, _ := os.ReadDir(folder) // the sandbox can't read it then either
 	for _, e := range entries {
 		path := filepath.Join(folder, e.Name())
-		if info, err := os.Stat(path); err == nil && info.Mode()&0o004 == 0 && (info.IsDir() || info.Mode()&0o100 == 0) {
+		info, err := os.Stat(path)
+		if err != nil {
+			continue
+		}
+		private := info.Mode()&0o004 == 0
+		program := !info.IsDir() && info.Mode()&0o100 != 0
+		if private && !program {
 			list = append(list, path)
 		}
 	}

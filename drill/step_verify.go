@@ -147,7 +147,10 @@ func (x *execution) awaitHealth(ctx context.Context, services []Service, timeout
 		failed = nil
 		err = x.box.Call(round, callHealth, request, &failed)
 		cancel()
-		if err == nil && (len(failed) == 0 || time.Now().After(end) || !supervise.Sleep(ctx, checkPause)) {
+		if err != nil {
+			break
+		}
+		if len(failed) == 0 || time.Now().After(end) || !supervise.Sleep(ctx, checkPause) {
 			return failed
 		}
 	}
