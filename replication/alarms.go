@@ -203,7 +203,8 @@ const leastGrace = time.Minute
 // firstDue returns the time from which a dataset has missed its RPO although no run was complete yet.
 // It is zero if one was, or if none is expected. It does not depend on the owner, which may hang or be dead.
 func (s Status) firstDue() time.Time {
-	if s.Goal == 0 || !s.CompleteTo.IsZero() || s.Begun.IsZero() || s.Condition == Paused {
+	awaitsFirstRun := !s.Begun.IsZero() && s.CompleteTo.IsZero()
+	if s.Goal == 0 || !awaitsFirstRun || s.Condition == Paused {
 		return time.Time{}
 	}
 	return s.Begun.Add(max(s.Goal, leastGrace))
@@ -217,7 +218,9 @@ func (d Dataset) overdue(s Status) (lastRun, at time.Time) {
 	if lastRun.IsZero() || s.Condition == Copying && s.Started.Before(lastRun) {
 		lastRun = s.Started
 	}
-	if d.RPO > 0 || d.Incremental == nil && d.Full == nil || s.Condition == Paused || lastRun.IsZero() {
+	scheduled := d.Incremental != nil || d.Full != nil
+	runsExpected := scheduled && s.Condition != Paused
+	if d.RPO > 0 || !runsExpected || lastRun.IsZero() {
 		return lastRun, time.Time{}
 	}
 	return lastRun, d.recentUntil(lastRun).Add(max(s.Took, leastGrace)) // the second run needs its time

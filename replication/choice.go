@@ -54,8 +54,10 @@ type Choice struct {
 
 // Equal reports whether two choices restore the same data.
 func (c Choice) Equal(o Choice) bool {
-	return c.Dataset == o.Dataset && c.Store == o.Store && c.Serial == o.Serial && c.WholeLog == o.WholeLog &&
-		c.Point.Equal(o.Point) && c.Until.Equal(o.Until) && c.AsOf.Equal(o.AsOf)
+	sameCopy := c.Dataset == o.Dataset && c.Store == o.Store && c.AsOf.Equal(o.AsOf)
+	samePoint := c.Serial == o.Serial && c.Point.Equal(o.Point)
+	sameLog := c.WholeLog == o.WholeLog && c.Until.Equal(o.Until)
+	return sameCopy && samePoint && sameLog
 }
 
 // TimeError is the error of a time that can't be restored. Its text has the nearest times that can.
@@ -223,7 +225,8 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 	}
 	awaited := func() bool {
 		age := time.Since(at)
-		return c.state.CompleteTo.Before(at) && age > 0 && age < publishedWithin && d.asOf.IsZero()
+		justPassed := age > 0 && age < publishedWithin
+		return c.state.CompleteTo.Before(at) && justPassed && d.asOf.IsZero()
 	}
 	for err == nil && awaited() && supervise.Sleep(ctx, time.Second) {
 		c.state, err = m.state(ctx, stored)

@@ -70,7 +70,8 @@ type untested struct{ store.Store }
 func (s untested) Put(ctx context.Context, w store.Write) (store.Object, error) {
 	o, err := s.Store.Put(ctx, w)
 	body, again := w.Body.(io.ReaderAt)
-	if w.If == "" || !again || !errors.Is(err, store.ErrChanged) && !errors.Is(err, store.ErrRejected) {
+	refused := errors.Is(err, store.ErrChanged) || errors.Is(err, store.ErrRejected)
+	if w.If == "" || !again || !refused {
 		return o, err
 	}
 	w.Body = io.NewSectionReader(body, 0, w.Size)

@@ -267,7 +267,8 @@ func (j *job) waitForLog(ctx context.Context, log dblog.Log, base *dblog.BaseBac
 		j.mu.Unlock()
 		passed := mark.Time.After(ended)
 		// Each listing is as long as the backup was, so they get rarer.
-		if covered.IsZero() && (passed || time.Since(listed) > time.Second+listed.Sub(ended)/8 || listed.IsZero()) {
+		listingDue := listed.IsZero() || time.Since(listed) > time.Second+listed.Sub(ended)/8
+		if covered.IsZero() && (passed || listingDue) {
 			there, err := log.Covers(ctx, cmp.Or(base.EndsIn, base.Position), base.End)
 			if listed = time.Now(); err != nil {
 				return "", err

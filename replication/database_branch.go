@@ -46,7 +46,9 @@ func (d Database) memberAt(site string) string {
 
 // followsRestore reports whether the log of a member has begun a branch since a time, whose base backup runs or is stored.
 func (s State) followsRestore(member string, since time.Time) bool {
-	return s.LogSource.Member == member && slices.ContainsFunc(s.Branches, since.Before) && (s.Restored.IsZero() || s.Condition == Copying)
+	branched := s.LogSource.Member == member && slices.ContainsFunc(s.Branches, since.Before)
+	baseBegun := s.Restored.IsZero() || s.Condition == Copying
+	return branched && baseBegun
 }
 
 // promoted returns the member that a run or an automatic failover has made the primary since the source of the log last
@@ -105,16 +107,24 @@ func (j logCopy) noteHeirs(primary database.Observed, members []database.Observe
 	}
 }
 
+// restoresExactly reports whether a base backup and the log restore the database exactly at a mark.
+func (s State) restoresExactly(stored dblog.Mark) bool {
+	return s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base)
+}
+
 // noteFence notes that the log of the last primary is stored up to a mark while no member accepts writes. A planned run
 // waits for that. The RPO does not count it, because an unreachable member may have been promoted.
 func (j logCopy) noteFence(ctx context.Context, last string, stored dblog.Mark, members []database.Observed) {
 	i := slices.IndexFunc(members, func(m database.Observed) bool { return m.Name == last })
-	if promoted, _ := j.promoted(ctx); i < 0 || members[i].Err != nil || members[i].Replicates() || cmp.Or(promoted, last) != last {
+	promoted, _ := j.promoted(ctx)
+	reachable := i >= 0 && members[i].Err == nil
+	superseded := cmp.Or(promoted, last) != last
+	if !reachable || members[i].Replicates() || superseded {
 		return
 	}
 	j.mu.Lock()
 	s := &j.state
-	advanced := s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) && stored.Time.After(s.Fenced.Time)
+	advanced := s.restoresExactly(stored) && stored.Time.After(s.Fenced.Time)
 	if advanced {
 		s.Fenced = stored
 	}

@@ -180,7 +180,9 @@ func (m databaseMethod) chooseBase(r RestoreRequest, points []backup.Point, rang
 	limit, baseLimit := orLatest(r.At), orLatest(r.Base)
 	var permitted []int
 	for i, p := range points {
-		if latest || (r.At.IsZero() || !p.End.After(limit)) && !p.End.After(baseLimit) {
+		// A base backup can't restore a time before its end.
+		endsInTime := r.At.IsZero() || !p.End.After(limit)
+		if latest || endsInTime && !p.End.After(baseLimit) {
 			permitted = append(permitted, i)
 		}
 	}

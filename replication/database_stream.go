@@ -92,7 +92,7 @@ func (j logCopy) setPrimary(stored dblog.Mark, err error) bool {
 	if err == nil {
 		j.logMark = stored
 	}
-	if err == nil && s.Inexact == "" && !s.Base.IsZero() && stored.Time.After(s.Base) {
+	if err == nil && s.restoresExactly(stored) {
 		s.CompleteTo, s.LogPosition = stored.Time, stored.Position
 	}
 	j.mu.Unlock()

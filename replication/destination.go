@@ -199,7 +199,9 @@ func (t Destination) Warnings(c Choice) (all []string) {
 	case t.Server == nil && c.Owners == "" && !t.Chown:
 		all = append(all, "the node restores all files as its own, and the recovery point of an earlier release does not list their owners")
 	}
-	if user := fmt.Sprint(" ", t.User, ":"); t.Server == nil && t.User != 0 && c.Owners != "" && !strings.Contains(" "+c.Owners, user) {
+	user := fmt.Sprint(" ", t.User, ":")
+	ownsNoFile := c.Owners != "" && !strings.Contains(" "+c.Owners, user)
+	if t.Server == nil && t.User != 0 && ownsNoFile {
 		all = append(all, fmt.Sprintf("the restored files belong to %s (user:group), but %s to the user %d, who may not be able to use them", c.Owners, t.Inspected, t.User))
 	}
 	if t.Bound != "" {

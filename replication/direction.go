@@ -34,13 +34,16 @@ func (d Direction) newer(than Direction) bool { return d.Since.After(than.Since)
 
 // covers reports whether another direction is this direction or an older direction.
 func (d Direction) covers(other Direction) bool {
-	return d.newer(other) || other.Since.IsZero() && other.Source == "" || other.Source == d.Source && other.Since.Equal(d.Since)
+	initial := other.Since.IsZero() && other.Source == ""
+	same := other.Source == d.Source && other.Since.Equal(d.Since)
+	return d.newer(other) || initial || same
 }
 
 // valid reports whether a direction can be shown, encoded, and replaced by a later direction.
 func (d Direction) valid() bool {
 	_, err := json.Marshal(d)
-	return err == nil && d.Source != "" && !strings.ContainsFunc(d.Source, unicode.IsControl) && d.Since.Before(farFuture())
+	printable := d.Source != "" && !strings.ContainsFunc(d.Source, unicode.IsControl)
+	return err == nil && printable && d.Since.Before(farFuture())
 }
 
 func newest(all ...Direction) Direction {

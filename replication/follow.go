@@ -85,7 +85,8 @@ func (f *follower) follow(ctx context.Context, cfg Config, d Dataset) error {
 	if agrees {
 		f.moved = false
 	}
-	if agrees || !f.moved && !serving.Current || cluster.Moving(ctx, d.Service) {
+	mayBeStale := !f.moved && !serving.Current
+	if agrees || mayBeStale || cluster.Moving(ctx, d.Service) {
 		f.differs = time.Time{}
 		return nil
 	}
@@ -116,7 +117,11 @@ func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 		now, _ := r.trust.direction(ctx, d) // fails only while the node stops
 		current, err := d.From(now.Source)  // runs report an unknown store
 		source := current.Source
-		if err != nil || !now.Since.After(listed) || !source.Usable(cfg.Node, cfg.Site) || time.Since(now.Since).Abs() < cfg.turn(source.Site) {
+		newSource := err == nil && now.Since.After(listed)
+		if !newSource || !source.Usable(cfg.Node, cfg.Site) {
+			continue
+		}
+		if time.Since(now.Since).Abs() < cfg.turn(source.Site) {
 			continue
 		}
 		if err := d.listSource(ctx, source, now); err == nil {

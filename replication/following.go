@@ -82,7 +82,9 @@ func Followed(all []Status) []Following {
 				if after, used := s.Collected[a.Store]; used && after.Before(a.After) {
 					a.After = after
 				}
-				reached = reached || s.Target == a.Store && !now.Direction.newer(s.Direction) && !s.CompleteTo.IsZero() && s.Troubled.IsZero()
+				currentCopy := s.Target == a.Store && !now.Direction.newer(s.Direction)
+				complete := !s.CompleteTo.IsZero() && s.Troubled.IsZero()
+				reached = reached || currentCopy && complete
 			}
 			if !reached {
 				f.Awaited = append(f.Awaited, a)

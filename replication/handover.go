@@ -250,7 +250,9 @@ func (h *Handover) request(ctx context.Context, list []policy.Copy) error {
 		since, pending := h.pending[c]
 		delete(h.pending, c)
 		h.mu.Unlock()
-		if e := findCopyEntries(entries, c); pending && e.requested() && (!e.answered() || time.Since(since) < repeatWithin) {
+		e := findCopyEntries(entries, c)
+		alreadyRequested := pending && e.requested()
+		if alreadyRequested && (!e.answered() || time.Since(since) < repeatWithin) {
 			continue
 		}
 		if err := h.store(ctx, policy.KindCopyRequest, c, policy.CopyRequest{From: c.From}); err != nil {

@@ -278,7 +278,11 @@ func (j *job) interrupts(before Orders) bool {
 	now := j.orders
 	paused, resumed := now.Paused && !before.Paused, before.Paused && !now.Paused
 	othersWait := now.Run > j.state.Done || resumed
-	return now.Direction.newer(j.state.Direction) || paused || !now.Restored.Equal(before.Restored) || j.active.full && othersWait
+	sourceChanged := now.Direction.newer(j.state.Direction) || !now.Restored.Equal(before.Restored)
+	if sourceChanged || paused {
+		return true
+	}
+	return j.active.full && othersWait
 }
 
 // wake makes wait check again whether a run is due.

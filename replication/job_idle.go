@@ -33,7 +33,8 @@ type Usage struct {
 
 // noteOwner takes the owner and the time of a record. The caller holds mu.
 func (j *job) noteOwner(r store.LeaseRecord) {
-	if j.idle && j.owner == j.cfg.Node && r.Owner != j.owner && !j.hasWork() {
+	takenByOther := j.owner == j.cfg.Node && r.Owner != j.owner
+	if j.idle && takenByOther && !j.hasWork() {
 		j.displaced = time.Now()
 	}
 	if r.Renewal != j.renewal {
@@ -66,7 +67,9 @@ func (j *job) rest(untilRun time.Duration) {
 	contested := time.Since(j.displaced) < time.Hour // a node of release 0.1.0 would take it and give it back all the time
 	j.mu.Unlock()
 	streams, lock := j.dataset.traits().hasLog, j.target.S3.Lock
-	if shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour; untilRun > restBefore && !streams && !shortLock && !contested {
+	shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour
+	needsOwner := streams || shortLock
+	if untilRun > restBefore && !needsOwner && !contested {
 		j.lease.Rest()
 	}
 }
@@ -103,7 +106,8 @@ func (r *Replicator) needOwner(s Status) {
 // ownersUsage returns the usage that the owner of a copy has reported, or else the usage in s.
 func (s Status) ownersUsage(all []Status) *Usage {
 	i := slices.IndexFunc(all, func(o Status) bool {
-		return o.Dataset == s.Dataset && o.Lease == s.Lease && o.Usage != nil && o.Usage.Node == s.Owner
+		sameCopy := o.Dataset == s.Dataset && o.Lease == s.Lease
+		return sameCopy && o.Usage != nil && o.Usage.Node == s.Owner
 	})
 	if i < 0 {
 		return s.Usage
@@ -119,8 +123,9 @@ func (s Status) lastCompleteTo(all []Status, now time.Time) time.Time {
 		return last
 	}
 	for _, o := range all {
-		same := o.Dataset == s.Dataset && o.Lease == s.Lease && o.Folders == s.Folders && o.Direction.Since.Equal(s.Direction.Since)
-		if same && !store.InFuture(o.CompleteTo, now) {
+		sameCopy := o.Dataset == s.Dataset && o.Lease == s.Lease
+		sameSource := o.Folders == s.Folders && o.Direction.Since.Equal(s.Direction.Since)
+		if sameCopy && sameSource && !store.InFuture(o.CompleteTo, now) {
 			last = latest(last, o.CompleteTo)
 		}
 	}

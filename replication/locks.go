@@ -54,7 +54,8 @@ func (m pointMethod) keepLocks(ctx context.Context, j *job, home target) {
 	for first := true; ; first = false { // the state may have been copied with the bucket, so each owner reads the locks
 		s := j.status()
 		now, err := home.locker.Now(ctx)
-		if err == nil && (first || s.Locks.Settings != lock || !now.Before(s.Locks.Due)) {
+		due := first || s.Locks.Settings != lock || !now.Before(s.Locks.Due)
+		if err == nil && due {
 			m.extendLocks(ctx, j, home, now)
 		}
 		if !supervise.Sleep(ctx, min(lockMargin(lock)/8, time.Minute)) { // the lease reports a store that fails
@@ -100,7 +101,9 @@ func earliestNewLock(l store.Lock, now time.Time) time.Time {
 // hours: a recovery point with short locks is better than none, and has an alarm.
 func (j *job) awaitLocks(ctx context.Context) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
-		if s := j.status(); !s.LockBehind(time.Now()) || s.Lost || s.Locks.Error != "" || !supervise.Sleep(ctx, 100*time.Millisecond) {
+		s := j.status()
+		extending := s.LockBehind(time.Now()) && !s.Lost && s.Locks.Error == ""
+		if !extending || !supervise.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}

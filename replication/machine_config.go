@@ -31,7 +31,8 @@ func (d Dataset) Machine() *Machine {
 // reaches reports whether a node with the role replicate can read the source.
 func (d Dataset) reaches(node, site string) bool {
 	if m := d.Machine(); m != nil {
-		return m.Hypervisors[node] != "" && d.Source.Site == site && (d.Source.Node == "" || d.Source.Node == node)
+		atSource := d.Source.Site == site && (d.Source.Node == "" || d.Source.Node == node)
+		return m.Hypervisors[node] != "" && atSource
 	}
 	return d.Source.Usable(node, site)
 }

@@ -215,7 +215,8 @@ func (w whereabouts) host(last string) string {
 
 // gone reports whether all hypervisors have answered, and none has the machine.
 func (w whereabouts) gone() bool {
-	return len(w.with) == 1 && len(w.with[machine.Absent]) > 0 && len(w.silent) == 0 && w.strayed == ""
+	onlyAbsent := len(w.with) == 1 && len(w.with[machine.Absent]) > 0
+	return onlyAbsent && len(w.silent) == 0 && w.strayed == ""
 }
 
 // problem returns the reason why the machine has no host. It is a BlockedError if an operator must act.
@@ -352,10 +353,13 @@ func (j *job) watchHost(ctx context.Context) {
 		if gone := w.strayed != "" || slices.Contains(w.with[machine.Moving], s.Machine.Host); gone && host == "" && !s.Machine.Left {
 			j.report(func(s *State) { s.Machine.Left = true })
 		}
-		switch found := host == j.cfg.Node; {
+		found := host == j.cfg.Node
+		foundAgain := found && s.Unlocated
+		runsTwice := time.Since(twice) > settleTime
+		switch {
 		case host != "" && !found:
 			j.poke() // the renewal gives up the lease
-		case found && s.Unlocated, !s.Unlocated && time.Since(twice) > settleTime:
+		case foundAgain, !s.Unlocated && runsTwice:
 			j.report(func(s *State) {
 				if j.active == nil {
 					s.Condition, s.Unlocated = Waiting, !found

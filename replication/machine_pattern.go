@@ -48,7 +48,8 @@ func (d Dataset) member(machine string) Dataset {
 func (d Dataset) machineOf(member string) (machine string, found bool) {
 	escaped, found := strings.CutPrefix(member, d.Name+".")
 	machine, err := url.PathUnescape(escaped)
-	return machine, found && err == nil && d.IsPattern() && url.PathEscape(machine) == escaped && strings.Trim(machine, ".") != ""
+	wellFormed := err == nil && url.PathEscape(machine) == escaped && strings.Trim(machine, ".") != ""
+	return machine, found && d.IsPattern() && wellFormed
 }
 
 // members returns the datasets of those machines that match the patterns of d, and have no dataset of their own at its site.
@@ -59,7 +60,8 @@ func (c Config) members(d Dataset, machines []string) (members []Dataset) {
 	for _, name := range machines {
 		own := slices.ContainsFunc(c.Datasets, func(o Dataset) bool {
 			m := o.Machine()
-			return m != nil && m.Pattern == "" && m.Name == name && slices.ContainsFunc(c.Nodes, func(n Node) bool {
+			namesMachine := m != nil && m.Pattern == "" && m.Name == name
+			return namesMachine && slices.ContainsFunc(c.Nodes, func(n Node) bool {
 				return d.reaches(n.Name, n.Site) && o.mayCopy(o.Targets[0], n.Name, n.Site)
 			})
 		})

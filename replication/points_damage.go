@@ -142,12 +142,17 @@ func (d *Damage) gaps() []dblog.Mark {
 
 // covers reports whether later damage has nothing new.
 func (d *Damage) covers(later Damage) bool {
+	if d == nil {
+		return false
+	}
 	newObject := func(key string) bool { return !slices.Contains(d.Objects, key) }
 	newPoint := func(p DamagedPoint) bool { return d.of(p.Time) == "" }
 	newGap := func(g Gap) bool {
 		return !slices.ContainsFunc(d.Gaps, func(known Gap) bool { return known.Position == g.Position })
 	}
-	return d != nil && !slices.ContainsFunc(later.Objects, newObject) && !slices.ContainsFunc(later.Points, newPoint) && !slices.ContainsFunc(later.Gaps, newGap)
+	return !slices.ContainsFunc(later.Objects, newObject) &&
+		!slices.ContainsFunc(later.Points, newPoint) &&
+		!slices.ContainsFunc(later.Gaps, newGap)
 }
 
 // explains reports whether the damage has all damaged recovery points among some, and some gaps.

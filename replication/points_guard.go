@@ -107,7 +107,8 @@ func (r *pointRun) openIfComplete(ctx context.Context, o backup.Options, serial 
 			return false, err
 		}
 		all, err := points.Points(ctx)
-		if err == nil && (serial == 0 || len(all) > 0 && all[backup.Latest(all)].Serial >= serial) {
+		hasPoint := len(all) > 0 && all[backup.Latest(all)].Serial >= serial
+		if err == nil && (serial == 0 || hasPoint) {
 			r.points = points
 			return false, nil
 		}

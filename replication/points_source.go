@@ -69,7 +69,11 @@ func (d Dataset) readsPlace(p RestorePlace) bool {
 func (d Dataset) mayCopy(target Location, node, site string) bool {
 	return d.Eligible(target, node, site) || d.Movable() && slices.ContainsFunc(d.Places(), func(p RestorePlace) bool {
 		there, _ := d.directed(p.Site)
-		return p.Node == node && target.Usable(node, site) || d.traits().onHypervisor && there.Eligible(target, node, site)
+		if p.Node == node && target.Usable(node, site) {
+			return true
+		}
+		// A machine can migrate to the other hypervisors of the place's site.
+		return d.traits().onHypervisor && there.Eligible(target, node, site)
 	})
 }
 
@@ -80,7 +84,8 @@ func (d Dataset) checkSourceName(name string, now Direction) (string, error) {
 		return name, err
 	}
 	next, err := d.directed(name)
-	if now.Source == "" && next.Source.Node == d.Source.Node && next.Source.Dir == d.Source.Dir && next.Source.Site == d.Source.Site {
+	configuredSource := next.Source.Node == d.Source.Node && next.Source.Dir == d.Source.Dir && next.Source.Site == d.Source.Site
+	if now.Source == "" && configuredSource {
 		return "", err
 	}
 	return name, err

@@ -162,7 +162,8 @@ func (r record) check(l store.LeaseRecord, last remembered, known Direction) err
 	}
 	var s State
 	_ = json.Unmarshal(l.State, &s) // runs ignore a state that can't be decoded
-	if !signer.Replicates && r.cluster.Entries != nil && !(known.covers(directionOf(l)) && known.covers(s.Direction)) {
+	keepsDirection := known.covers(directionOf(l)) && known.covers(s.Direction)
+	if !signer.Replicates && r.cluster.Entries != nil && !keepsDirection {
 		return untrusted("it changes the direction, and %s does not have the role replicate", l.Signer)
 	}
 	return nil
@@ -195,7 +196,10 @@ func (r *Replicator) Renew(ctx context.Context, dataset string) error {
 			return err
 		}
 		claimed := directionOf(rejected)
-		if d.traits().sourceIsStore && (now.Since.IsZero() || claimed.newer(now)) && cmp.Or(claimed.Source, d.Source.Name) != now.Source {
+		// If the rejected record is right, runs would overwrite the store that the application uses.
+		mayBeNewer := now.Since.IsZero() || claimed.newer(now)
+		otherSource := cmp.Or(claimed.Source, d.Source.Name) != now.Source
+		if d.traits().sourceIsStore && mayBeNewer && otherSource {
 			return fmt.Errorf("%w: the record in the store %s has another source than %s, which can't be verified: name the store that the application writes to with 'pharos replication reverse %s --from STORE'",
 				ErrNotRenewed, at.name, now.Source, d.Name)
 		}

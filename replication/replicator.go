@@ -273,7 +273,8 @@ func (j *job) readOwner(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrElsewhere, err)
 	}
 	conditional := j.status().Features.ConditionalWrites && j.status().Target == j.target.Name // after a reversal, the features are those of another store
-	if only := j.dataset.RunOn; j.read.IsZero() || only != "" && only != j.cfg.Node && !conditional {
+	pinnedElsewhere := j.dataset.RunOn != "" && j.dataset.RunOn != j.cfg.Node
+	if j.read.IsZero() || pinnedElsewhere && !conditional {
 		return ErrElsewhere
 	}
 	return nil

@@ -69,8 +69,9 @@ func (d Dataset) Restore(ctx context.Context, r RestoreRequest, p *meter.Progres
 	if err != nil || d.Points == nil {
 		return result, d.explain(ctx, r.From, err)
 	}
-	incomplete := result.Files != nil && len(result.Files.Damaged) > 0 || result.Database != nil && result.Database.Log != LogComplete
-	result.Hidden = d.findHidden(ctx, r.From, depth(incomplete))
+	filesDamaged := result.Files != nil && len(result.Files.Damaged) > 0
+	logIncomplete := result.Database != nil && result.Database.Log != LogComplete
+	result.Hidden = d.findHidden(ctx, r.From, depth(filesDamaged || logIncomplete))
 	return result, nil
 }
 

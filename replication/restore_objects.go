@@ -47,7 +47,8 @@ func (d Dataset) restorePlaces(ctx context.Context, r RestoreRequest) (copied, d
 	if err == nil {
 		destination, err = d.openDestination(r.Stores, r.To)
 	}
-	if err == nil && r.From == "" && d.asOf.IsZero() && copied.String() == destination.String() {
+	defaultCopy := r.From == "" && d.asOf.IsZero()
+	if err == nil && defaultCopy && copied.String() == destination.String() {
 		copied, err = d.Open(d.Source)
 	}
 	return copied, destination, err

@@ -27,7 +27,11 @@ func (j *job) loadState() {
 // saveState writes the file if the copy is complete to another time than before, or has a new recovery point.
 func (j *job) saveState(r store.LeaseRecord) {
 	var s State // of the record: that of the job may be newer
-	if j.cfg.Folder == "" || json.Unmarshal(r.State, &s) != nil || s.CompleteTo.Equal(j.saved) && s.Stored == j.savedPoint {
+	if j.cfg.Folder == "" || json.Unmarshal(r.State, &s) != nil {
+		return
+	}
+	alreadySaved := s.CompleteTo.Equal(j.saved) && s.Stored == j.savedPoint
+	if alreadySaved {
 		return
 	}
 	j.saved, j.savedPoint = s.CompleteTo, s.Stored

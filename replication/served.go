@@ -17,7 +17,12 @@ import (
 
 // Local reports whether a node can use the store without another node.
 func (s Settings) Local(node, site string) bool {
-	return s.Dir == "" || s.Shared || (s.Node == "" || s.Node == node) && (s.Site == "" || s.Site == site)
+	if s.Dir == "" || s.Shared {
+		return true
+	}
+	onNode := s.Node == "" || s.Node == node
+	atSite := s.Site == "" || s.Site == site
+	return onNode && atSite
 }
 
 // LocalDirectory returns the path of a folder that is on the host of this node, or "".

@@ -48,7 +48,8 @@ func Directions(entries []policy.Entry) map[string]Direction {
 	for _, e := range entries {
 		var d Direction
 		_, dataset, _ := strings.Cut(e.Key, "/")
-		if !e.Deleted && e.Value.Decode(&d) == nil && d.valid() && d.newer(all[dataset]) {
+		usable := !e.Deleted && e.Value.Decode(&d) == nil && d.valid()
+		if usable && d.newer(all[dataset]) {
 			all[dataset] = d
 		}
 	}
@@ -123,7 +124,11 @@ func (t *trust) direction(ctx context.Context, d Dataset) (Direction, error) {
 // is only logged. The next read of the record repeats the attempt.
 func (t *trust) learn(ctx context.Context, d Dataset, found, known Direction) {
 	cfg := t.config()
-	if !found.newer(known) || t.cluster.Entries == nil || !cfg.Active || !d.hasDirection() || !found.valid() {
+	storesDirections := t.cluster.Entries != nil && cfg.Active
+	if !found.newer(known) || !storesDirections {
+		return
+	}
+	if !d.hasDirection() || !found.valid() {
 		return
 	}
 	t.learning.Lock()

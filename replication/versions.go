@@ -204,7 +204,10 @@ func (d Dataset) hidden(ctx context.Context, target Location, search depth) (_ *
 // findHidden is hidden for a restore, which must not fail because of the search. from is the name of the store.
 func (d Dataset) findHidden(ctx context.Context, from string, search depth) *Hidden {
 	target, err := d.Target(from)
-	if err != nil || !d.asOf.IsZero() || search == indexFirst && !target.locked() {
+	if err != nil || !d.asOf.IsZero() {
+		return nil
+	}
+	if search == indexFirst && !target.locked() {
 		return nil
 	}
 	found, _ := d.hidden(ctx, target, search)

@@ -174,8 +174,12 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 	if isForeign(owner) && e.IsDir() && e.Mode()&groupWrites == 0 {
 		in.Group = ""
 	}
+	if in.Withheld != "" || !in.Foreign {
+		return
+	}
 	// Packages put files of root into the folders of their applications, such as .htaccess.
-	if in.Withheld == "" && in.Foreign && owner == os.Geteuid() && (owner != 0 || e.IsDir()) {
+	fileOfRoot := owner == 0 && !e.IsDir()
+	if owner == os.Geteuid() && !fileOfRoot {
 		in.Withheld = path
 	}
 }

@@ -45,7 +45,9 @@ func New(cfg replication.Config, write func(path string, text []byte) error, cha
 func Watches(d replication.Dataset, node, site string) bool {
 	m := d.Machine()
 	_, placed := d.PlaceAt(site)
-	return m != nil && m.Hypervisors[node] != "" && d.Movable() && (placed || d.Source.Site == site)
+	hasHypervisor := m != nil && m.Hypervisors[node] != ""
+	mayRunAtSite := placed || d.Source.Site == site
+	return hasHypervisor && d.Movable() && mayRunAtSite
 }
 
 func isSource(d replication.Dataset, node, site string) bool {

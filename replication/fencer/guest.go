@@ -92,9 +92,16 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 	}
 	s.State, s.Transient = m.state, !m.persistent
 	// A pause of another program, such as that of a migration, can end at any time.
-	held := m.state == machine.Crashed || m.Instance() == g.journal.Fence.Paused || g.order.Do == Pause || s.Replaced.Run != ""
-	s.Stopped = !m.autostart && (m.state == machine.ShutOff || m.state == Absent || m.state != machine.Running && held)
-	if g.order.Do == Restart && g.order.Awaited && s.Current() && m.state == machine.Running && !g.ready {
+	pausedHere := m.Instance() == g.journal.Fence.Paused
+	keptPaused := g.order.Do == Pause || s.Replaced.Run != ""
+	held := m.state == machine.Crashed || pausedHere || keptPaused
+	off := m.state == machine.ShutOff || m.state == Absent
+	halted := m.state != machine.Running && held
+	// With autostart, the machine would run again after a reboot of the hypervisor.
+	s.Stopped = !m.autostart && (off || halted)
+	restartAwaited := g.order.Do == Restart && g.order.Awaited
+	running := s.Current() && m.state == machine.Running
+	if restartAwaited && running && !g.ready {
 		err := g.dataset.Machine().CheckReady(ctx, h)
 		g.ready = err == nil
 		if err != nil {
@@ -138,7 +145,8 @@ func (g *guest) belongs(origin machine.Origin) bool {
 	if other, err := g.cfg.Find(origin.Dataset); err == nil {
 		return other.Name == g.dataset.Name
 	}
-	return isSource(g.dataset, g.cfg.Node, g.cfg.Site) || g.isPlace() || g.cfg.Site == g.order.Home.Site && g.journal.Vacant
+	migratedHere := g.cfg.Site == g.order.Home.Site && g.journal.Vacant
+	return isSource(g.dataset, g.cfg.Node, g.cfg.Site) || g.isPlace() || migratedHere
 }
 
 func (g *guest) isPlace() bool {
@@ -151,7 +159,11 @@ func (g *guest) isPlace() bool {
 func (g *guest) replaced(m found) bool {
 	home := g.order.Home
 	older := m.origin.Run != home.Run && (m.origin.Run == "" || slices.Contains(g.order.Restores, m.origin.Run))
-	return home.Run != "" && older && (g.cfg.Site != home.Site || !g.isPlace() && !g.journal.Vacant)
+	if home.Run == "" || !older {
+		return false
+	}
+	mayBeRestored := g.cfg.Site == home.Site && (g.isPlace() || g.journal.Vacant)
+	return !mayBeRestored
 }
 
 // keepStopped pauses a replaced machine that runs. A shutdown would let it write for longer.

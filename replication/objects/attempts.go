@@ -104,7 +104,10 @@ func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrRejected) || errors.Is(a.err, store.ErrCredentials) && !a.compares
+	// Another attempt would get the same answer.
+	invalid := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrRejected)
+	copyDenied := errors.Is(a.err, store.ErrCredentials) && !a.compares
+	refused := invalid || copyDenied
 	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
 		refused = false // the deletes of a collector are not applied yet
 	}

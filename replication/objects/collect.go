@@ -176,7 +176,9 @@ func (r *Pass) relate(ctx context.Context, p pair) (relation, error) {
 		return unrelated, err
 	}
 	rel := c.relate(p, ours, theirs, copied)
-	if (rel == concurrent || rel == newer) && !p.extra() && p.source.Size == p.target.Size { // chown and touch look like writes
+	writtenAtTarget := rel == concurrent || rel == newer
+	sameSize := !p.extra() && p.source.Size == p.target.Size
+	if writtenAtTarget && sameSize { // chown and touch look like writes
 		if differ, err := r.contentsDiffer(ctx, p); !differ && !outOfDate(err) {
 			return older, err
 		}
@@ -211,11 +213,16 @@ func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
 func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	sameDisk := !c.target.Stores[c.target.Name].Used.IsZero()
-	if !r.opts.Deletes || !c.targetInUse() || !sameDisk || !p.source.Modified.Before(r.opts.Since) {
+	if !r.opts.Deletes || !c.targetInUse() {
+		return unrelated, nil
+	}
+	beforeReversal := p.source.Modified.Before(r.opts.Since)
+	if !sameDisk || !beforeReversal {
 		return unrelated, nil
 	}
 	ours, copied, err := r.from.version(ctx, c.source.Name, p.source)
-	if err != nil || ours.store == "" || c.folder && !copied {
+	originalInFolder := c.folder && !copied
+	if err != nil || ours.store == "" || originalInFolder {
 		return unrelated, err
 	}
 	onDisk := ours.written.Add(durable).Before(c.source.Stores[c.target.Name].Before)

@@ -201,7 +201,10 @@ func Compare(ctx context.Context, source, target Place, excluded exclude.Pattern
 		}
 		onBothSides := !p.extra() && !p.missing()
 		hasEntries := !p.source.Entry.Empty && !p.target.Entry.Empty // they are listed in place of the folder
-		if p.isFolder() && (onBothSides || hasEntries) || !contents && onBothSides && c.alike(p) {
+		if p.isFolder() && (onBothSides || hasEntries) {
+			continue
+		}
+		if !contents && onBothSides && c.alike(p) {
 			continue
 		}
 		if batch = append(batch, p); len(batch) == cap(batch) {

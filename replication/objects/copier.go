@@ -399,8 +399,13 @@ func (c *copier) partSize(ctx context.Context, key string, source store.Object) 
 		return own, nil
 	}
 	size, err := c.from.Store.PartSize(ctx, key)
-	if err != nil || size <= 0 || size < min(smallestPart, source.Size) || size > min(largestPart, source.Size) || (source.Size+size-1)/size > mostParts {
+	if err != nil || size <= 0 {
 		return own, err
+	}
+	withinLimits := size >= min(smallestPart, source.Size) && size <= min(largestPart, source.Size)
+	parts := (source.Size + size - 1) / size
+	if !withinLimits || parts > mostParts {
+		return own, nil
 	}
 	return size, nil
 }
@@ -501,7 +506,8 @@ func (c *copier) part(ctx context.Context, source store.Object, growing bool, u 
 		c.partSums.Store(true)
 		return c.part(ctx, source, growing, u, p, have, verify)
 	}
-	if err == nil && verify && c.plain && sent.ETag != sum {
+	verifiable := err == nil && verify && c.plain
+	if verifiable && sent.ETag != sum {
 		err = fmt.Errorf("%s: part %d has the ETag %s, expected the MD5 %s", u.Key, p.Number, sent.ETag, sum)
 	}
 	return sent, err

@@ -40,7 +40,8 @@ func (r *Pass) onlyTouched(ctx context.Context, p pair) bool {
 // sumsDiffer reports whether the ETags of a pair prove that its contents differ. That saves two
 // requests for each changed object.
 func (r *Pass) sumsDiffer(ctx context.Context, p pair) bool {
-	if !r.plain || p.source.MD5() == nil || p.target.MD5() == nil || p.source.ETag == p.target.ETag {
+	haveSums := r.plain && p.source.MD5() != nil && p.target.MD5() != nil
+	if !haveSums || p.source.ETag == p.target.ETag {
 		return false
 	}
 	if !r.plainSource.Load() && p.source.Size <= largestPut {

@@ -50,7 +50,11 @@ func (o Options) newHistory(start time.Time) TargetHistory {
 // show no difference: they compare a file with its copy only by size and time.
 func (r *Pass) recent(p pair) bool {
 	checked := r.history.Checked
-	return !p.source.Hashed() && (!checked.IsZero() && !p.target.Modified.Before(checked) || r.collector.mayBeAhead(p))
+	if p.source.Hashed() {
+		return false
+	}
+	writtenSinceCheck := !checked.IsZero() && !p.target.Modified.Before(checked)
+	return writtenSinceCheck || r.collector.mayBeAhead(p)
 }
 
 // classify returns the relation of a pair, and whether its target is foreign.

@@ -63,7 +63,14 @@ func (r *Pass) predates(p pair) bool {
 
 // examined reports whether an earlier run has found that the target of a pair is a copy.
 func (r *Pass) examined(p pair) bool {
-	return r.history.Adopted && !r.predates(p) && !r.collector.mayBeAhead(p) && !r.collector.targetInUse() && p.target.Modified.Before(r.history.Checked)
+	if !r.history.Adopted || r.predates(p) {
+		return false
+	}
+	// The target may have writes from its time as the source, which no run has seen yet.
+	if r.collector.mayBeAhead(p) || r.collector.targetInUse() {
+		return false
+	}
+	return p.target.Modified.Before(r.history.Checked)
 }
 
 // keep notes for the operator that the target of a pair is neither overwritten nor deleted. If the operator has ordered
@@ -182,7 +189,9 @@ func (r *Pass) keptRemark() string {
 
 // Finish adds the objects that the pass has kept to the findings. err is the error of Run.
 func (r *Pass) Finish(s *Findings, err error) {
-	if r.foreign != nil || r.scanned && !r.opts.Discard || err == nil {
+	// A pass that failed early must not clear the foreign objects that an earlier pass has found.
+	allExamined := err == nil || r.scanned && !r.opts.Discard
+	if r.foreign != nil || allExamined {
 		s.Foreign = r.foreign
 	}
 	if r.kept != nil || err == nil {

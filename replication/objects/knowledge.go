@@ -59,7 +59,10 @@ func (k knowledge) inUse(name string) bool {
 // lacksSince reports whether the store with this name may lack writes at other stores, and the time from which on it may.
 func (k knowledge) lacksSince(name string) (since time.Time, found bool) {
 	for other, w := range k.Stores {
-		if other != name && k.inUse(other) && (!found || w.Before.Before(since)) {
+		if other == name || !k.inUse(other) {
+			continue
+		}
+		if !found || w.Before.Before(since) {
 			since, found = w.Before, true
 		}
 	}
@@ -88,7 +91,8 @@ func (k knowledge) noteCopies(ctx context.Context, at Place, name string, since 
 		if err != nil && unlisted(err) == nil {
 			return cmp.Or(pool.Wait(), err)
 		}
-		if err != nil || o.Key == "" || !o.Hashed() || o.Modified.Add(uploadTime(o.Size)).Before(since) {
+		mayBeCopy := err == nil && o.Key != "" && o.Hashed()
+		if !mayBeCopy || o.Modified.Add(uploadTime(o.Size)).Before(since) {
 			continue
 		}
 		if young++; young > mostRecent {

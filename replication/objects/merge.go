@@ -41,7 +41,8 @@ func (p Place) entries(ctx context.Context, below string) iter.Seq2[store.Object
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
 				o.Key = strings.TrimPrefix(o.Key, p.Prefix)
-				if o.Size == 0 && !isFolder(o) && (o.Key == "" || strings.HasSuffix(o.Key, "/")) {
+				namedLikeFolder := o.Key == "" || strings.HasSuffix(o.Key, "/")
+				if o.Size == 0 && !isFolder(o) && namedLikeFolder {
 					continue
 				}
 			}

@@ -147,7 +147,8 @@ func (r *Pass) do(ctx context.Context) error {
 		return err
 	}
 	blocked, err := r.transfer(ctx)
-	r.marker.end(ctx, blocked == nil && err == nil && r.conflicts == 0 && !r.settling.unsettled())
+	allCopied := blocked == nil && err == nil && r.conflicts == 0
+	r.marker.end(ctx, allCopied && !r.settling.unsettled())
 	switch {
 	case blocked == nil:
 		return cmp.Or(r.clean(ctx, err), r.conflict())
@@ -419,7 +420,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 			d = equal
 		}
 	}
-	p.compared = err == nil && d == equal && r.verifies(p.key) && !r.postpone(p.key, 0)
+	looksEqual := err == nil && d == equal
+	p.compared = looksEqual && r.verifies(p.key) && !r.postpone(p.key, 0)
 	if p.compared {
 		d, err = r.compareContents(ctx, p)
 	}
@@ -444,7 +446,9 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if d == unsettled {
 		return r.try(ctx, p, r.copying(p))
 	}
-	if d == different && !p.compared && !foreign && rel != newer && rel != concurrent && r.onlyTouched(ctx, p) {
+	looksChanged := d == different && !p.compared
+	writtenAtTarget := foreign || rel == newer || rel == concurrent
+	if looksChanged && !writtenAtTarget && r.onlyTouched(ctx, p) {
 		return r.try(ctx, p, r.refreshing(p))
 	}
 	if p.compared {

@@ -114,8 +114,14 @@ func (s *settling) revision(key string) *pair {
 
 // unsettled reports whether the target may have a change without an older file. s may be nil.
 func (s *settling) unsettled() bool {
+	if s == nil {
+		return false
+	}
+	if !s.settled {
+		return true
+	}
 	// A file whose copy had failed is read after the last listing. It may have changed or moved by then.
-	return s != nil && (!s.settled || s.newest > s.cutoff || s.missed)
+	return s.newest > s.cutoff || s.missed
 }
 
 // remark returns the warning about a complete run that did not settle, or "". s may be nil.
@@ -282,7 +288,10 @@ func (r *Pass) listAgain(ctx context.Context) (found *survey, deleted bool, err 
 	var unread []string // keys of files and folders that the listing leaves out
 	// passGone notes the former entries before a key, or all if it is empty.
 	passGone := func(key string) (err error) {
-		for err == nil && !former.ended && (key == "" || former.key < key) {
+		for err == nil && !former.ended {
+			if key != "" && former.key >= key {
+				break
+			}
 			if len(s.pending) > mostPending {
 				return errTooManyChanges
 			}
@@ -350,7 +359,8 @@ func (r *Pass) follow(ctx context.Context, key string, c change) error {
 		return nil
 	}
 	own := r.isOwnCopy(p)
-	if !p.extra() && p.source.Size > largestSmall && (own || s.isAside(key)) {
+	large := !p.extra() && p.source.Size > largestSmall
+	if large && (own || s.isAside(key)) {
 		return nil // a large file that never rests is sent once in each run
 	}
 	if own && !p.extra() && target.Header[sourceETag] == p.source.ETag {

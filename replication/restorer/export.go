@@ -244,7 +244,8 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 	c.Paused, c.Error = c.Paused && !fenced, shorten(errors.New(c.Error)) // the fencer reports that pause
 	x.update(func(s *Export) {
 		waiting := c.State == machine.CopyReading && !c.Paused && !copying
-		if waiting || c.DoneBytes > s.DoneBytes && !c.Paused || c.Paused != s.Paused {
+		progressed := c.DoneBytes > s.DoneBytes && !c.Paused
+		if waiting || progressed || c.Paused != s.Paused {
 			s.Since = time.Now()
 		}
 		s.Machine, s.Copy, s.Fault = name, c, ""
@@ -298,7 +299,8 @@ func (x *export) takeTurn() bool {
 	x.p.r.mu.Lock()
 	defer x.p.r.mu.Unlock()
 	j := x.p.journal
-	booting := j.Run == x.Run && j.Boot.Ready.IsZero() && (x.running.IsZero() || time.Since(x.running) < bootTime)
+	notReady := j.Run == x.Run && j.Boot.Ready.IsZero()
+	booting := notReady && (x.running.IsZero() || time.Since(x.running) < bootTime)
 	others := 0
 	for _, p := range x.p.r.places {
 		if p.turn != nil && p.turn.active { // a run waits for that restore, so it never waits for a copy

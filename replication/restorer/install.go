@@ -36,8 +36,10 @@ func (p *place) resume(ctx context.Context, at replication.RestorePlace, start b
 	if err = errors.Join(err, waitingErr); err != nil {
 		return err
 	}
+	// Former counts too: a crash after the first rename may have kept Vacated from being stored.
+	swapBegun := j.Vacated || j.Former != ""
 	switch {
-	case waiting && !occupied && (j.Vacated || j.Former != ""):
+	case waiting && !occupied && swapBegun:
 		if err := p.swap(ctx, at); err != nil {
 			return err
 		}

@@ -50,7 +50,8 @@ func (j journal) isFor(want desired) bool {
 	if j.Machine != nil && j.Phase != Installed && !j.Machine.Place.Equal(want.at.Machine) {
 		return false // an operator has corrected the place
 	}
-	return j.Run != "" && j.Run == want.task.Run && j.Choice.Equal(want.task.Choice) && j.Configured == want.target()
+	sameRun := j.Run != "" && j.Run == want.task.Run
+	return sameRun && j.Choice.Equal(want.task.Choice) && j.Configured == want.target()
 }
 
 func (p *place) journalFile() string { return filepath.Join(p.r.folder, p.name+journalSuffix) }
@@ -85,7 +86,8 @@ func (p *place) save(j journal) error {
 	if err := p.r.write(p.journalFile(), j); err != nil {
 		return fmt.Errorf("write the journal: %w", err)
 	}
-	if j.Run != "" && (j.Run != p.journal.Run || j.Phase != p.journal.Phase || j.Boot != p.journal.Boot) {
+	advanced := j.Run != p.journal.Run || j.Phase != p.journal.Phase || j.Boot != p.journal.Boot
+	if j.Run != "" && advanced {
 		p.log.Info("restore", "run", j.Run, "phase", j.Phase, "path", j.Path)
 		defer p.r.changed()
 	}

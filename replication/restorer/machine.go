@@ -170,7 +170,8 @@ func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machi
 	if err == nil {
 		err = p.awaitExport(ctx, p.exportID(j))
 	}
-	if err == nil && (try || prepared.AtHome && home.Untried()) {
+	untriedAtHome := prepared.AtHome && home.Untried()
+	if err == nil && (try || untriedAtHome) {
 		if err = machine.Try(h, definition, j.trial()); err != nil {
 			err = blame(fmt.Errorf("%s would not start: %w", d.Name, err))
 		}

@@ -85,7 +85,8 @@ func (p *place) update() {
 	if !same && p.cancel != nil {
 		p.cancel()
 	}
-	if !same || p.want.task.Install != before.task.Install || p.want.task.Start != before.task.Start || p.want.known != before.known {
+	stepChanged := p.want.task.Install != before.task.Install || p.want.task.Start != before.task.Start
+	if !same || stepChanged || p.want.known != before.known {
 		signal(p.wake)
 	}
 }
@@ -235,8 +236,10 @@ func (p *place) abandon(ctx context.Context, want desired) error {
 	if j.Run == "" || j.Phase == Installed {
 		return nil
 	}
-	// The program stop may have worked. A database stays stopped: with its former data, it could be a second primary.
-	if j.Phase == Installing && want.task.Run == "" && want.at.Start != nil && want.dataset.Points.Database == nil {
+	// The program stop may have worked.
+	mayBeStopped := j.Phase == Installing && want.task.Run == ""
+	// A database stays stopped: with its former data, it could be a second primary.
+	if mayBeStopped && want.at.Start != nil && want.dataset.Points.Database == nil {
 		if err := p.execute(ctx, "start", want.at.Start); err != nil {
 			p.log.Error("the user of the path may still be stopped", "run", j.Run, "error", err)
 		}

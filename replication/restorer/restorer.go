@@ -106,7 +106,10 @@ func (r *Restorer) Status() []Status {
 	all := []Status{}
 	for _, name := range slices.Sorted(maps.Keys(r.places)) {
 		p := r.places[name]
-		if target := p.want.target(); target != "" && p.inspected == target && (r.host != nil || p.want.dataset.Machine() == nil) || len(p.exportStatus()) > 0 {
+		target := p.want.target()
+		inspected := target != "" && p.inspected == target
+		awaitsHost := r.host == nil && p.want.dataset.Machine() != nil
+		if inspected && !awaitsHost || len(p.exportStatus()) > 0 {
 			all = append(all, p.status())
 		}
 	}
