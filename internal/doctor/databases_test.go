@@ -34,3 +34,16 @@ func TestMissingAccountsAreFailures(t *testing.T) {
 		t.Errorf("found %+v, expected a failure without the account monitor", r.Findings)
 	}
 }
+
+func TestUnreachableServerAndMissingCredentialsFail(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	f.write("east.dsn", "postgres://monitor:secret@127.0.0.1:$PORT/shop")
+	in := f.load(single("probe") + `
+databases:
+  shopdb: {engine: postgresql, members: [{site: east, dsn_file: east.dsn}, {site: west, dsn_file: west.dsn}]}`)
+	expect(t, in, "databases",
+		row{"shopdb at east", Failed, "...connection refused...", "run ... on its host, let the server listen on that address, ..."},
+		row{"shopdb at west (monitor)", Failed, "...west.dsn...", "install the file that pharos databases setup shopdb writes for this node"},
+		row{"shopdb", NotTested, "the primary is unknown while members do not answer", ""})
+}

@@ -1,0 +1,42 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
+)
+
+// withService returns a configuration whose service has a health check of a port at two sites.
+func withService(t *testing.T, port uint16) (folder, string) {
+	f := newFolder(t)
+	f.write("shop.zone", zoneFile)
+	return f, f.pair("dns, probe, plan") + dnsSection + fmt.Sprintf(`
+services:
+  shop:
+    names: [www.shop.example.]
+    check: {tcp: {port: %d}, interval: 1m, timeout: 30s, fall: 1}
+    endpoints: [{site: east, address: 127.0.0.1}, {site: west, address: 127.0.0.2}]
+`, port)
+}
+
+func TestHealthChecks(t *testing.T) {
+	t.Parallel()
+	open := testkit.FreeAddress(t)
+	l, err := net.Listen("tcp", open.String())
+	must(t, err)
+	defer l.Close()
+	f, text := withService(t, open.Port())
+	east := row{"... at east", OK, "...", ""}
+	expect(t, f.load(text), "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."})
+
+	in := f.load(text + "plans: {move: {from: [east], to: west, services: [shop], hooks: {start: {exec: [/bin/sh]}}}}")
+	expect(t, in, "checks", east, row{"... at west", NotTested, "..., but a plan starts the applications of this site", "rehearse the plan"})
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
+	must(t, compare(ended, in, "checks", late, late))
+}
