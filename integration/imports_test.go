@@ -73,7 +73,7 @@ var mayImport = map[string][]string{
 	"internal/config":       {"policy", "plan", "database/failover", "database", "machine", "database/lag", "bgp", "store", "store/exclude", "backup", "replication", "zones", "zones/transfer", "zones/update", "probe", "probe/hosts", "probe/link", "dnsserver", "safeguard/bounded", "internal/api", "internal/alert", "drill", "replication/appfolder"},
 	"internal/setup":        {"policy", "database", "safeguard/bounded", "internal/config", "internal/disk", "deploy", "replication", "replication/appfolder"},
 	"internal/summary":      {"policy"},
-	"internal/report":       {"policy", "cluster"},
+	"internal/report":       {"policy", "cluster", "plan", "replication"},
 	"internal/api":          {"policy", "plan", "database/failover", "database/lag", "bgp", "replication", "probe/link", "zones", "safeguard/bounded", "internal/report", "internal/summary", "safeguard/admit", "replication/restorer", "drill", "zones/serial", "zones/rollover", "replication/appfolder"},
 	"internal/web":          {"policy", "plan", "database/failover", "database/lag", "probe/link", "drill", "backup", "replication", "internal/api", "internal/summary", "safeguard/admit", "zones/serial"},
 	"internal/alert":        {"policy", "safeguard/bounded"},
@@ -137,7 +137,6 @@ var mayImport = map[string][]string{
 // All tests may import integration/testkit and integration/tier.
 var testsMayImport = map[string][]string{
 	"store":                 {"store/storetest"},
-	"internal/report":       {"plan"},
 	"plan":                  {"database/databasetest", "database/failover", "replication/objects", "replication/meter"},
 	"database/failover":     {"database/databasetest"},
 	"database/replicaset":   {"database/databasetest"},

@@ -171,7 +171,7 @@ func (r *Run) accept(approvals []Approval) bool {
 	return true
 }
 
-// bypassing marks a confirmation that replaces those of several operators. Every format of the report shows its warning.
+// bypassing marks a confirmation that replaces those of several operators. The report shows its warning.
 func (c Confirmation) bypassing(operators int) Confirmation {
 	c.Bypass = fmt.Sprintf("--break-glass approvals: one operator has decided instead of %d", operators)
 	c.Warnings = append([]string{c.Bypass}, c.Warnings...)

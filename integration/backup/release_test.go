@@ -145,8 +145,11 @@ func (c *releaseCluster) expectVerifiedReport() {
 	}
 	testkit.WriteFiles(c.t, c.dir, map[string]string{"report.html": page, "changed.html": strings.Replace(page, "recorded-", "Recorded-", 1)})
 	c.run(c.r, "plan verify report.html --config pharos.yaml", `^Verified\.`, `^  run to-remote-\w+, signed by edge-r at `, `^Not proven:`)
-	if out, err := c.r.Run("plan", "verify", "changed.html", "--config", "pharos.yaml"); err == nil {
-		c.t.Errorf("a changed page is accepted: %s", out)
+	verify := c.r.Command("plan", "verify", "changed.html", "--config", "pharos.yaml")
+	out, _ := verify.CombinedOutput() // the exit code is checked below
+	signed := regexp.MustCompile(`(?s)^The text of the page is unchecked\..*\n +Reason +recorded-switchover\n`)
+	if code := verify.ProcessState.ExitCode(); code != 3 || !signed.Match(out) || bytes.Contains(out, []byte("Verified")) {
+		c.t.Errorf("found the exit code %d for a changed page, expected 3 and the signed facts:\n%s", code, out)
 	}
 }
 

@@ -85,9 +85,9 @@ func TestDrillsCannotBeMisplaced(t *testing.T) {
 }
 
 func TestOmittedDrillsAreShown(t *testing.T) {
-	for omitted := range maxDrills1 + 1 { // 0 omits none
+	for omitted := range maxDrills + 1 { // 0 omits none
 		var records []record
-		for weeks := 0; len(records) <= maxDrills1; weeks++ {
+		for weeks := 0; len(records) <= maxDrills; weeks++ {
 			if weeks != omitted || weeks == 0 {
 				records = append(records, drill(weeks, nil))
 			}

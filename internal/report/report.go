@@ -22,9 +22,6 @@ type SignedEntry struct {
 	Key    []byte `json:"key" doc:"the public key that has signed it"`
 }
 
-// formats has every format that a release has written. Render writes format 2 for a group, otherwise format 1.
-var formats = []func(cluster string, entries []entry) ([]byte, error){renderFormat1, renderFormat2}
-
 // entry is a decoded SignedEntry.
 type entry struct {
 	*cluster.Sealed
@@ -33,10 +30,10 @@ type entry struct {
 
 // Select returns the entries for the page of a run or a drill, in their order; nil if it is not stored.
 func Select(id string, stored []*cluster.Sealed) []*cluster.Sealed {
-	runs := map[*cluster.Sealed]run1{}
+	runs := map[*cluster.Sealed]run{}
 	var subject *cluster.Sealed
 	for _, s := range stored {
-		r, err := decodeRun1(entry{Sealed: s})
+		r, err := decodeRun(s.Entry)
 		if err != nil {
 			continue
 		}
@@ -49,16 +46,16 @@ func Select(id string, stored []*cluster.Sealed) []*cluster.Sealed {
 		return nil
 	}
 	drills := slices.DeleteFunc(slices.Clone(stored), func(s *cluster.Sealed) bool { return !runs[subject].follows(runs[s]) })
-	slices.SortFunc(drills, func(a, b *cluster.Sealed) int { return newerFirst1(runs[a], runs[b]) })
-	return slices.Insert(drills[:min(len(drills), maxDrills1)], 0, subject)
+	slices.SortFunc(drills, func(a, b *cluster.Sealed) int { return newerFirst(runs[a], runs[b]) })
+	return slices.Insert(drills[:min(len(drills), maxDrills)], 0, subject)
 }
 
 // SelectGroup returns the entries for the page of the run of a group, in their order; nil if none is stored.
 func SelectGroup(id string, stored []*cluster.Sealed) (runs []*cluster.Sealed) {
 	position := map[*cluster.Sealed]int{}
 	for _, s := range stored {
-		if m, err := decodeMember2(entry{Sealed: s}); err == nil && m.Group.ID == id {
-			runs, position[s] = append(runs, s), m.position()
+		if r, err := decodeRun(s.Entry); err == nil && r.position() >= 0 && r.Group.ID == id {
+			runs, position[s] = append(runs, s), r.position()
 		}
 	}
 	slices.SortFunc(runs, func(a, b *cluster.Sealed) int { return position[a] - position[b] })
@@ -71,10 +68,26 @@ func Render(e Evidence) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if e.Group {
-		return renderFormat2(e.Cluster, entries)
+	sections, err := e.describe(entries)
+	if err != nil {
+		return nil, err
 	}
-	return renderFormat1(e.Cluster, entries)
+	return writeHTML(e, sections, entries), nil
+}
+
+// describe returns the content of the report.
+func (e Evidence) describe(entries []entry) (_ []Section, err error) {
+	runs := make([]run, len(entries))
+	for i, one := range entries {
+		runs[i], err = decodeRun(one.Entry)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if e.Group {
+		return groupSections(e.Cluster, runs)
+	}
+	return runSections(e.Cluster, runs)
 }
 
 func (e Evidence) decode() ([]entry, error) {

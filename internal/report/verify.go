@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -25,11 +24,16 @@ type Signer struct {
 	Roles   policy.NodeRoles
 }
 
-// Verified describes a page that has passed Verify.
-type Verified struct {
-	Cluster string  `json:"cluster"`
-	Format  int     `json:"format"`
-	Entries []Proof `json:"entries"` // the run first
+// Verification describes a page whose entries trusted nodes have signed.
+type Verification struct {
+	// Verified reports that the page is exactly the rendering of its entries. Otherwise, its text is unchecked.
+	Verified bool    `json:"verified"`
+	Cluster  string  `json:"cluster"`
+	Entries  []Proof `json:"entries"` // the run first
+	// Facts is the content of the report as it follows from the entries.
+	Facts []Section `json:"facts"`
+	// Difference describes the first byte that differs; "" if the page is verified.
+	Difference string `json:"difference,omitempty"`
 }
 
 // Proof names the node that answers for an entry.
@@ -42,35 +46,37 @@ type Proof struct {
 	Countersigner policy.NodeID `json:"countersigner,omitempty"`
 }
 
-// All formats have these elements. Texts of entries can't imitate them, because < is escaped.
+// The pages of all versions must keep these elements. Texts of entries can't imitate them, because < is escaped.
 var (
-	headPattern  = regexp.MustCompile(`<meta name="pharos-report" content="format (\d{1,4}), cluster ([\w.-]+)">`)
+	headPattern  = regexp.MustCompile(`<meta name="pharos-report" content="([^",]*), cluster ([\w.-]+)">`)
 	entryPattern = regexp.MustCompile(`<pre class="sealed" title="ed25519:([^"<]*)">([^<]*)</pre>`)
 )
 
-// Verify returns an error unless trusted nodes have signed all entries of a page, and the page is
-// exactly their rendering.
-func Verify(page []byte, signers []Signer) (Verified, error) {
-	format, evidence, err := parse(page)
+// Verify returns an error unless trusted nodes have signed all entries of a page. It then compares the page with
+// their rendering.
+func Verify(page []byte, signers []Signer) (Verification, error) {
+	evidence, err := parse(page)
 	if err != nil {
-		return Verified{}, err
+		return Verification{}, err
 	}
 	entries, err := evidence.decode()
 	if err != nil {
-		return Verified{}, err
+		return Verification{}, err
 	}
 	proofs, err := prove(evidence.Cluster, entries, signers)
 	if err != nil {
-		return Verified{}, err
+		return Verification{}, err
 	}
-	want, err := formats[format-1](evidence.Cluster, entries)
+	sections, err := evidence.describe(entries)
 	if err != nil {
-		return Verified{}, err
+		return Verification{}, err
 	}
-	if !bytes.Equal(page, want) {
-		return Verified{}, difference(page, want)
+	want := writeHTML(evidence, sections, entries)
+	v := Verification{Verified: bytes.Equal(page, want), Cluster: evidence.Cluster, Entries: proofs, Facts: sections}
+	if !v.Verified {
+		v.Difference = difference(page, want)
 	}
-	return Verified{evidence.Cluster, format, proofs}, nil
+	return v, nil
 }
 
 // Check returns the error that Verify would return for the signatures of the entries.
@@ -82,28 +88,25 @@ func (e Evidence) Check(signers []Signer) error {
 	return err
 }
 
-// parse may be lenient, because Verify compares all bytes afterwards.
-func parse(page []byte) (format int, e Evidence, err error) {
+// parse may be lenient: Verify checks the signatures, and trusts nothing else of the page.
+func parse(page []byte) (e Evidence, err error) {
 	head := headPattern.FindSubmatch(page)
 	switch {
 	case bytes.HasPrefix(page, []byte("\xff\xfe")):
-		return 0, e, errors.New("the file was converted to UTF-16, as by > in PowerShell: get the original file")
+		return e, errors.New("the file was converted to UTF-16, as by > in PowerShell: get the original file")
 	case head == nil:
-		return 0, e, errors.New("found no report, expected the output of 'pharos plan report -o html'")
+		return e, errors.New("found no report, expected the output of 'pharos plan report -o html'")
 	}
-	if format, _ = strconv.Atoi(string(head[1])); format < 1 || format > len(formats) {
-		return 0, e, fmt.Errorf("found format %d, expected at most %d: the page was changed, or needs a later release of Pharos", format, len(formats))
-	}
-	e.Cluster = string(head[2])
+	e.Group, e.Cluster = string(head[1]) == "group", string(head[2])
 	for i, found := range entryPattern.FindAllSubmatch(page, -1) {
 		key, keyErr := base64.StdEncoding.DecodeString(string(found[1]))
 		sealed, err := base64.StdEncoding.DecodeString(string(found[2]))
 		if keyErr != nil || err != nil {
-			return 0, e, fmt.Errorf("entry %d is damaged: it is not base64", i+1)
+			return e, fmt.Errorf("entry %d is damaged: it is not base64", i+1)
 		}
 		e.Entries = append(e.Entries, SignedEntry{sealed, key})
 	}
-	return format, e, nil
+	return e, nil
 }
 
 func prove(cluster string, entries []entry, signers []Signer) ([]Proof, error) {
@@ -173,9 +176,9 @@ func mayWrite(signers []Signer, e policy.Entry) error {
 }
 
 // difference describes the first byte in which a page differs from the rendering of its entries.
-func difference(page, want []byte) error {
+func difference(page, want []byte) string {
 	if bytes.Equal(bytes.ReplaceAll(page, []byte("\r\n"), []byte("\n")), want) {
-		return errors.New("its line endings were converted to CRLF, as by mail or git: convert them back with dos2unix")
+		return "Its line endings were converted to CRLF, as by mail or git: convert them back with dos2unix."
 	}
 	at := 0
 	for at < min(len(page), len(want)) && page[at] == want[at] {
@@ -183,6 +186,6 @@ func difference(page, want []byte) error {
 	}
 	from := max(at-20, bytes.LastIndexByte(page[:at], '\n')+1)
 	around := func(b []byte) []byte { return b[from:min(len(b), at+20)] }
-	return fmt.Errorf("the page was changed, or saved again by a browser. Line %d differs from its signed entries:\n  found    %q\n  expected %q",
+	return fmt.Sprintf("It was changed, saved again by a browser, or written by another version of Pharos. Line %d differs from its signed entries: found %q, expected %q.",
 		1+bytes.Count(page[:at], []byte("\n")), around(page), around(want))
 }
