@@ -180,7 +180,7 @@ func (s *segments) configure() error {
 	if s.later {
 		target = pglogrepl.LSN(max(s.commitEnd, s.needed)).String()
 	}
-	const title = "# Written by pharos replication restore.\n"
+	const title = "# Written by pharos restore.\n"
 	files := map[string]string{
 		"recovery.signal": "",
 		"postgresql.conf": title + string(bytes.Join(harmless.FindAll(live, -1), nil)) +

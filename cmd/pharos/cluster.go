@@ -22,8 +22,7 @@ func (a *app) clusterCmd() *cobra.Command {
 		Short: "Set up a cluster, show its nodes, and manage their keys",
 		Example: `  pharos cluster init 10.1.0.5 10.2.0.5 10.3.0.5
   pharos cluster status`,
-	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterRevokeCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(),
-		a.gossipKeyCmd(a.gossipKeyNewCmd()), formerSpelling("cluster keys", a.gossipKeyCmd(formerSpelling("cluster keys new", a.gossipKeyNewCmd(), "cluster gossip-key new")), "cluster gossip-key"))
+	}, a.clusterStatusCmd(), a.clusterInitCmd(), a.clusterRejoinCmd(), a.clusterRevokeCmd(), a.clusterBlockCmd(), a.clusterUnblockCmd(), a.keyCmd(), a.gossipKeyCmd())
 }
 
 func (a *app) clusterStatusCmd() *cobra.Command {

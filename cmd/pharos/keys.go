@@ -86,7 +86,7 @@ func (a *app) identityCmd(cmd *cobra.Command, get func(path string) (ed25519.Pri
 	return cmd
 }
 
-func (a *app) gossipKeyCmd(sub *cobra.Command) *cobra.Command {
+func (a *app) gossipKeyCmd() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "gossip-key",
 		Short: "Create the shared keys that encrypt gossip",
@@ -101,7 +101,7 @@ steps, each on every node before the next one starts:
 'pharos reload' refuses a step that another node is not ready for.
 'pharos cluster status' shows the keys of each node.`,
 		Example: `  pharos cluster gossip-key new`,
-	}, sub)
+	}, a.gossipKeyNewCmd())
 }
 
 func (a *app) gossipKeyNewCmd() *cobra.Command {

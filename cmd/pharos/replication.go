@@ -29,10 +29,7 @@ func (a *app) replicationCmd() *cobra.Command {
   pharos replication run photos --dry-run
   pharos replication compare photos`,
 	}, a.replicationStatusCmd(), a.replicationRunCmd(), a.replicationPauseCmd("pause", "Stop copying a dataset until it is resumed"),
-		a.replicationPauseCmd("resume", "Copy a paused dataset again"), a.replicationReverseCmd(), a.replicationRenewCmd(), a.replicationRepairCmd(), a.replicationCompareCmd(),
-		formerSpelling("replication restore", a.restoreCmd(), "restore"),
-		formerSpelling("replication points", a.backupListCmd(), "backup list"),
-		formerSpelling("replication ls", a.backupLsCmd(), "backup ls"))
+		a.replicationPauseCmd("resume", "Copy a paused dataset again"), a.replicationReverseCmd(), a.replicationRenewCmd(), a.replicationRepairCmd(), a.replicationCompareCmd())
 }
 
 // configFlag adds the flag of the commands that work without a running node.

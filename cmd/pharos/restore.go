@@ -127,10 +127,6 @@ func restoresInPlace(cmd *cobra.Command) (bool, error) {
 	}
 	destination, ofCopy, ofRun := first("to", "dsn-file", "define"), first("prefix", "from", "base", "overwrite", "config"), first("plan", "dry-run", "reason", "break-glass")
 	switch {
-	case cmd.Hidden && ofRun != "": // under its former spelling, it never replaced live data
-		return false, usagef("found --%s, which only pharos restore has", ofRun)
-	case cmd.Hidden:
-		return false, nil
 	case destination == "" && ofCopy != "":
 		return false, usagef("--to is missing: --%s needs a directory, or a store and a folder", ofCopy)
 	case destination != "" && ofRun != "":

@@ -205,15 +205,6 @@ func commandGroup(c *cobra.Command, subs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// formerSpelling returns a command under the path of an earlier release. The lists of commands omit it.
-func formerSpelling(former string, c *cobra.Command, present string) *cobra.Command {
-	path := strings.Fields(former)
-	c.Use = strings.Replace(c.Use, c.Name(), path[len(path)-1], 1)
-	c.Hidden, c.Long = true, "This command is now 'pharos "+present+"'."
-	c.Example = "  pharos " + strings.Join(path[:len(path)-1], " ") + " " + c.Use
-	return c
-}
-
 func suggestCommand(cmd *cobra.Command, word string) string {
 	cmd.SuggestionsMinimumDistance = 2 // Levenshtein distance
 	if near := cmd.SuggestionsFor(word); len(near) > 0 {

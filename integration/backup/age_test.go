@@ -95,7 +95,7 @@ func TestAgedLog(t *testing.T) {
 		if after := len(storetest.Keys(t, s, log.Prefix)); after > before-40 {
 			t.Errorf("%s: found %d of %d pieces after the merge", dataset, after, before)
 		}
-		out := n.must("replication", "points", dataset) // it also searches for an attack
+		out := n.must("backup", "list", dataset) // it also searches for an attack
 		t.Log(out)
 		if !strings.Contains(out, "their log has expired") || strings.Count(out, "Restorable to any time") != 1 {
 			t.Errorf("%s: expected base backups without a log, and one period", dataset)
@@ -121,7 +121,7 @@ func (n *node) lastBases() map[string]string {
 	n.t.Helper()
 	times := map[string]string{}
 	for _, dataset := range []string{"shopdb", "stock"} {
-		times[dataset] = regexp.MustCompile(`\d{4}-\d\d-\d\d [\d:.]+`).FindString(n.must("replication", "points", dataset))
+		times[dataset] = regexp.MustCompile(`\d{4}-\d\d-\d\d [\d:.]+`).FindString(n.must("backup", "list", dataset))
 	}
 	time.Sleep(2 * time.Second)
 	return times

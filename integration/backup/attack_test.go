@@ -35,7 +35,7 @@ func (a *attacked) insert() {
 // hint waits for the alarm about a dataset, and returns its time for --as-of. It must be the last second before a period.
 func (a *attacked) hint(dataset string, began, ended time.Time) string {
 	a.t.Helper()
-	out, err := a.Command("replication", "points", dataset).CombinedOutput()
+	out, err := a.Command("backup", "list", dataset).CombinedOutput()
 	found := regexp.MustCompile(`pharos backup list ` + dataset + ` --as-of "(.*)"`).FindSubmatch(out)
 	if err == nil || found == nil {
 		a.t.Fatalf("found %s, expected the time of the attack", out)
@@ -80,7 +80,7 @@ func (a *attacked) expectRestores(arguments func(dataset string) []string) {
 func (a *attacked) expectRange(before time.Time, args ...string) {
 	a.t.Helper()
 	var found replication.Restorable
-	out, err := a.Command(append([]string{"replication", "points", "-o", "json"}, args...)...).Output()
+	out, err := a.Command(append([]string{"backup", "list", "-o", "json"}, args...)...).Output()
 	if err != nil || json.Unmarshal(out, &found) != nil || len(found.Ranges) != 1 || found.Ranges[0].To.After(before) {
 		a.t.Errorf("%s: found %s, expected one range that ends before %s: %v", args, out, before, err)
 	}

@@ -423,7 +423,7 @@ func TestMariaDBScratchTable(t *testing.T) {
 	warned := n.await(func(s status) bool { return !s.CompleteTo.IsZero() && strings.Contains(s.Reason, table) })
 	n.alarm(table)
 	n.await(func(s status) bool { return s.CompleteTo.After(warned.CompleteTo) && s.Condition == "in sync" })
-	points, err := n.Command("replication", "points", "stock", "--config", "pharos.yaml").CombinedOutput()
+	points, err := n.Command("backup", "list", "stock", "--config", "pharos.yaml").CombinedOutput()
 	for _, want := range []string{"METHOD", " dump ", "privilege PROCESS", table} {
 		if err != nil || !strings.Contains(string(points), want) {
 			t.Errorf("%v: found no %q in\n%s", err, want, points)

@@ -169,7 +169,7 @@ func (n *node) breakConnections() {
 
 // restore runs the command that restores a dataset, with the configuration and without a running node.
 func (n *node) restore(dataset string, args ...string) (string, error) {
-	out, err := n.Command(append([]string{"replication", "restore", dataset, "--config", "pharos.yaml"}, args...)...).CombinedOutput()
+	out, err := n.Command(append([]string{"restore", dataset, "--config", "pharos.yaml"}, args...)...).CombinedOutput()
 	return string(out), err
 }
 

@@ -133,7 +133,7 @@ func TestRestoredPostgreSQLAfterFailures(t *testing.T) {
 	n.Kill()
 	restored := newPostgreSQL(t)
 	to := restored.dir + "/data"
-	killed := n.Command("replication", "restore", "stock", "--config", "pharos.yaml", "--to", to)
+	killed := n.Command("restore", "stock", "--config", "pharos.yaml", "--to", to)
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -111,15 +111,15 @@ func (c *releaseCluster) expectFile(name, want string) {
 
 // expectRestores restores each kind of dataset without a node.
 func (c *releaseCluster) expectRestores() {
-	c.run(c.a, "replication restore photos --to restored/photos --config pharos.yaml")
+	c.run(c.a, "restore photos --to restored/photos --config pharos.yaml")
 	c.expectFile("restored/photos/first.txt", "first")
-	c.run(c.a, "replication restore vms --to restored/vms --config pharos.yaml")
+	c.run(c.a, "restore vms --to restored/vms --config pharos.yaml")
 	c.expectFile("restored/vms/disk.raw", "second state")
-	c.run(c.a, "replication points vms --config pharos.yaml", `(?s)\n\d{4}-.*\n\d{4}-`)
+	c.run(c.a, "backup list vms --config pharos.yaml", `(?s)\n\d{4}-.*\n\d{4}-`)
 
 	stock := newMariaDB(c.t)
 	testkit.WriteFiles(c.t, c.dir, map[string]string{"new.dsn": stock.dsn("root")})
-	c.run(c.a, "replication restore stock --dsn-file new.dsn --config pharos.yaml", "The log is complete to ")
+	c.run(c.a, "restore stock --dsn-file new.dsn --config pharos.yaml", "The log is complete to ")
 	if got := stock.sql("SELECT GROUP_CONCAT(v ORDER BY v) FROM stock.t"); got != "1,2" {
 		c.t.Errorf("found the rows %q, expected 1 from the base backup and 2 from the log", got)
 	}
@@ -165,7 +165,7 @@ func (c *releaseCluster) expectWork() {
 	c.run(c.r, "replication run photos --accept", `in sync`)
 	c.expectFile("stores/city-a/photos/second.txt", "changed")
 	c.run(c.a, "replication run vms --accept --full", `in sync`)
-	c.run(c.a, "replication points vms", `(?s)\n\d{4}-.*\n\d{4}-.*\n\d{4}-`)
+	c.run(c.a, "backup list vms", `(?s)\n\d{4}-.*\n\d{4}-.*\n\d{4}-`)
 
 	c.run(c.a, "undrain site/city-b")
 	c.run(c.a, "override clear --service mail")

@@ -202,7 +202,7 @@ func TestNoSecretIsShown(t *testing.T) {
 		"user=nobody", "user=no_admin", "wrong credentials", "answered 403")
 	for _, dataset := range []string{"vms", "orders", "stock"} {
 		testkit.Eventually(t, func() error { // the programs have got their passwords
-			if out := s.run("replication", "points", dataset, "-o", "json", "--config", s.Config); !strings.Contains(out, `"sent_bytes"`) {
+			if out := s.run("backup", "list", dataset, "-o", "json", "--config", s.Config); !strings.Contains(out, `"sent_bytes"`) {
 				return fmt.Errorf("%s has no recovery point: %s", dataset, out)
 			}
 			return nil
@@ -421,7 +421,7 @@ func (s *secretNode) runCommands() {
 	for _, command := range []string{
 		"status", "status --verbose", "databases", "bgp", "replication status", "alarm list", "audit list", "cluster status", "explain www.shop.example",
 		"switchover away --dry-run", "databases compare orders", "check --node a1 --diff pharos.yaml", "reload",
-		"replication compare photos --config pharos.yaml --node a1", "replication restore vms --to restored --config pharos.yaml --node a1",
+		"replication compare photos --config pharos.yaml --node a1", "restore vms --to restored --config pharos.yaml --node a1",
 	} {
 		if out := s.run(strings.Fields(command)...); strings.Contains(out, "--help") {
 			s.t.Errorf("pharos %s: %s", command, out)

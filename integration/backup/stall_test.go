@@ -43,7 +43,7 @@ datasets: {vms: {from: {node: edge-a1, path: images}, to: vault, incremental: 20
 	n.Kill()
 
 	proxy.HangOnce("HTTP/1.1 20", 1<<20)
-	restore := n.Command("replication", "restore", "vms", "--config", "pharos.yaml", "--to", "restored")
+	restore := n.Command("restore", "vms", "--config", "pharos.yaml", "--to", "restored")
 	if err := restore.Start(); err != nil {
 		t.Fatal(err)
 	}

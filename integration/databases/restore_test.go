@@ -150,7 +150,7 @@ func (r *restoring) repairTwice() {
 	r.write("damage")
 	r.awaitStored()
 	for i, at := range []time.Time{first, second} {
-		r.execute("city-a", "failover", "repair", "--at", at.UTC().Format(time.RFC3339))
+		r.execute("city-a", "restore", "--plan", "repair", "--at", at.UTC().Format(time.RFC3339))
 		r.awaitDone()
 		r.written = []string{"first", "second"}[:i+1]
 		r.write("after-" + at.Format(time.TimeOnly))

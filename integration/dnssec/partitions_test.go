@@ -66,7 +66,7 @@ func TestSecondaryFollowsAnOrderWithoutQuorum(t *testing.T) {
 	n := NewNetwork(t)
 	c, a := startWithKnot(n, n.NewKey("ED25519"))
 	cutOff(n, c.Nodes[2], NodeC)
-	out, _ := c.Nodes[2].Run("failover", "--all", "--to", "far", "--reason", "test") // partially applied
+	out, _ := c.Nodes[2].Run("redirect", "--all", "--to", "far", "--reason", "test") // partially applied
 	t.Log(out)
 	testkit.Eventually(t, n.Answers(knot, "www."+Zone, lbR))
 	a.Down()

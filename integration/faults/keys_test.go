@@ -17,7 +17,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// TestGossipKeyRotation replaces the gossip key of three live nodes as 'cluster keys --help' says. Every node
+// TestGossipKeyRotation replaces the gossip key of three live nodes as 'cluster gossip-key --help' says. Every node
 // stays reachable for every other one during all steps, and a step that comes too early is refused.
 func TestGossipKeyRotation(t *testing.T) {
 	tier.System(t)
@@ -29,7 +29,7 @@ func TestGossipKeyRotation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old, fresh := string(text), do(t, a, "cluster", "keys", "new")
+	old, fresh := string(text), do(t, a, "cluster", "gossip-key", "new")
 	file := func(n *lab.Node) string { return filepath.Join(n.Dir(), "own.keys") }
 	write := func(n *lab.Node, keys string) {
 		t.Helper()

@@ -118,7 +118,7 @@ func (b backups) during(procedure uint32, act func()) string {
 func (b backups) latest(store string) backup.Point {
 	b.t.Helper()
 	var found struct{ Points []backup.Point }
-	must(b.t, b.decode("replication points "+b.m.Name+" --from "+store, &found))
+	must(b.t, b.decode("backup list "+b.m.Name+" --from "+store, &found))
 	return found.Points[0]
 }
 
@@ -127,7 +127,7 @@ func (b backups) restore(store string) string {
 	b.t.Helper()
 	dir := testkit.ShortDir(b.t)
 	hypervisor.Own(b.t, dir)
-	if out, err := b.Run("replication", "restore", b.m.Name, "--from", store, "--to", dir+"/restored"); err != nil {
+	if out, err := b.Run("restore", b.m.Name, "--from", store, "--to", dir+"/restored"); err != nil {
 		b.t.Fatalf("%v: %s", err, out)
 	}
 	return dir + "/restored"

@@ -164,7 +164,7 @@ func TestSoakBackupFreeze(t *testing.T) {
 
 	t.Log("the guest is paused while it is frozen")
 	b.during(procThaw, func() { b.hv.Virsh("suspend", "db") })
-	b.expect(0, "replication points db", "crash-consistent: the freeze may have ended too early")
+	b.expect(0, "backup list db", "crash-consistent: the freeze may have ended too early")
 	b.await("status --verbose", "file systems of the machine db may be frozen")
 	b.hv.Virsh("resume", "db")
 	b.awaitThaw(time.Now())

@@ -58,7 +58,7 @@ func TestBackupOfRunningMachine(t *testing.T) {
 	hv.Virsh("start", "db", "--paused")
 	m.Kill()
 	b.run("vda:bitmap_broken vdb:bitmap_broken")
-	b.expect(0, "replication points db", "READ", "file systems frozen for", "crash-consistent: the machine had crashed", "read in full: the bitmap was broken")
+	b.expect(0, "backup list db", "READ", "file systems frozen for", "crash-consistent: the machine had crashed", "read in full: the bitmap was broken")
 }
 
 func TestBackupOfStoppedMachine(t *testing.T) {
@@ -181,7 +181,7 @@ datasets:
 	members("vms blocked, own in sync") // the pattern has no machine left
 	dir := testkit.ShortDir(t)
 	hypervisor.Own(t, dir)
-	a.expect(0, "replication restore vms.web-1 --to "+dir+"/restored")
+	a.expect(0, "restore vms.web-1 --to "+dir+"/restored")
 	must(t, hypervisor.Compare(image, dir+"/restored/vda.raw"))
-	a.expect(1, "replication points vms --config "+a.Config, "expected vms.MACHINE")
+	a.expect(1, "backup list vms --config "+a.Config, "expected vms.MACHINE")
 }

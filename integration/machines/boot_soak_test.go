@@ -125,7 +125,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 	first := s.web.Checksum("vdb")
 	repair := damage(t, s.storeChange())
 	var stored struct{ Points []backup.Point }
-	must(t, s.decode("replication points web", &stored))
+	must(t, s.decode("backup list web", &stored))
 	earlier := stored.Points[1].ShownTime().UTC().Format(time.DateTime)
 
 	damaged := s.repair()
@@ -275,7 +275,7 @@ func TestBenchBoot(t *testing.T) {
 			must(t, os.Remove(s.hv.Machine(task.Former).Image("vdb")))
 		}
 		began := time.Now()
-		s.expect(0, "replication restore web --to "+folder+"/restored")
+		s.expect(0, "restore web --to "+folder+"/restored")
 		restore = append(restore, time.Since(began))
 		must(t, os.RemoveAll(folder+"/restored"))
 		hypervisor.Run(t, "sync")

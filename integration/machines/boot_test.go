@@ -85,9 +85,9 @@ func (s *repairSite) expectChange() {
 func (s *repairSite) repair(flags ...string) *restorer.TaskStatus {
 	s.t.Helper()
 	last := s.awaitPlace(func(restorer.Status) bool { return true }).Task
-	command := s.Command(append([]string{"failover", "repair", "--reason", "test"}, flags...)...)
+	command := s.Command(append([]string{"restore", "--plan", "repair", "--reason", "test"}, flags...)...)
 	command.Stdin = strings.NewReader("yes\n")
-	process := testkit.Start(s.t, nil, command, testkit.NewLog(s.t, "failover"))
+	process := testkit.Start(s.t, nil, command, testkit.NewLog(s.t, "restore"))
 	return s.awaitPlace(func(p restorer.Status) bool {
 		ready := p.Task != nil && (last == nil || p.Task.Run != last.Run) && p.Task.Boot != nil && !p.Task.Boot.Ready.IsZero()
 		if !ready {

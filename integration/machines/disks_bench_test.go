@@ -100,7 +100,7 @@ func TestBenchChangedBlocks(t *testing.T) {
 		t.Error("expected at most twice the time for the thin disk, and less than 512 MB of memory")
 	}
 	for n, m := range map[*node]*hypervisor.Machine{webNode: web, thinNode: thin} {
-		n.expect(0, "replication restore web --prefix vdb.raw --to "+folder+"/"+m.Name)
+		n.expect(0, "restore web --prefix vdb.raw --to "+folder+"/"+m.Name)
 		must(t, hypervisor.Compare(m.Image("vdb"), folder+"/"+m.Name+"/vdb.raw"))
 	}
 }

@@ -19,7 +19,7 @@ import (
 func (n *node) lastPoint(dataset string) (note backup.MachineNote, sent int64) {
 	n.t.Helper()
 	var found struct{ Points []backup.Point }
-	must(n.t, n.decode("replication points "+dataset, &found))
+	must(n.t, n.decode("backup list "+dataset, &found))
 	return *found.Points[0].Machine, found.Points[0].Sent
 }
 
@@ -51,8 +51,8 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 	attacker := storetest.Attacker{T: t, Client: s3.Client(t), Bucket: bucket.Bucket}
 	attacker.Delete(attacker.Keys("")...)
 	storetest.DeleteVersions(t, attacker.Client, bucket.Bucket, "")
-	n.expect(0, "replication ls web-1"+config, "machine.xml", "1.1 TB", "vdb.raw")
-	n.expect(0, "replication restore web-1 --to "+to+config, "Restored 2 files", "sparse raw images")
+	n.expect(0, "backup ls web-1"+config, "machine.xml", "1.1 TB", "vdb.raw")
+	n.expect(0, "restore web-1 --to "+to+config, "Restored 2 files", "sparse raw images")
 	must(t, hypervisor.Compare(image, to+"/vdb.raw"))
 	info, err := os.Stat(to + "/vdb.raw")
 	must(t, err)
@@ -85,7 +85,7 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 	must(t, os.Remove(slices.MaxFunc(packs, func(a, b string) int { return cmp.Compare(size(a), size(b)) }))) // the others have manifests
 	must(t, os.RemoveAll(n.DataDir+"/recovery"))                                                              // the cache
 	n.expect(0, "replication run web-1")
-	n.expect(0, "replication restore web-1 --to "+c.dir+"/restored")
+	n.expect(0, "restore web-1 --to "+c.dir+"/restored")
 	must(t, hypervisor.Compare(image, c.dir+"/restored/vdb.raw"))
-	n.expect(0, "replication points web-1", "damaged")
+	n.expect(0, "backup list web-1", "damaged")
 }

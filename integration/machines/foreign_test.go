@@ -189,8 +189,8 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 	t.Parallel()
 	network := hypervisor.NewNetwork(t)
 	s := newRepairSite(t, hypervisor.Spec{Network: network, Disks: []hypervisor.Disk{{Size: 2 << 30, Data: 1 << 20}}}, "")
-	s.expect(1, "replication restore web --define web", "has a machine web already")
-	s.expect(0, "replication restore web --define old", "Defined old", "virsh start old")
+	s.expect(1, "restore web --define web", "has a machine web already")
+	s.expect(0, "restore web --define old", "Defined old", "virsh start old")
 	old := s.hv.Machine("old")
 	must(t, hypervisor.Compare(s.web.Image("vdb"), old.Image("vdb")))
 	if text := old.XML(); strings.Contains(text, s.hv.Virsh("domuuid", "web")) || strings.Contains(text, "nbd") || strings.Contains(text, "web.console") {

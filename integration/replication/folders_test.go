@@ -77,10 +77,10 @@ nodes:
 	b.has("large", large)
 
 	// A command uses the key of its node. It runs outside of the namespace, so it would find both directories empty.
-	if out := a.must("replication", "restore", "up", "--config", a.Config, "--to", filepath.Join(t.TempDir(), "out")); !strings.Contains(out, "2 objects") {
+	if out := a.must("restore", "up", "--config", a.Config, "--to", filepath.Join(t.TempDir(), "out")); !strings.Contains(out, "2 objects") {
 		t.Errorf("restore: %s", out)
 	}
-	if out, err := b.Command("replication", "restore", "up", "--config", b.Config, "--from", "files-a", "--to", filepath.Join(t.TempDir(), "out")).CombinedOutput(); !strings.Contains(string(out), "2 objects") {
+	if out, err := b.Command("restore", "up", "--config", b.Config, "--from", "files-a", "--to", filepath.Join(t.TempDir(), "out")).CombinedOutput(); !strings.Contains(string(out), "2 objects") {
 		t.Errorf("restore on the second node: %v, %s", err, out)
 	}
 

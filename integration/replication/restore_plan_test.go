@@ -151,7 +151,7 @@ func (s shopSite) awaitEnd() {
 func (s shopSite) latestIs(want string) {
 	s.t.Helper()
 	to := filepath.Join(s.t.TempDir(), "out")
-	s.must("replication", "restore", "uploads", "--to", to)
+	s.must("restore", "uploads", "--to", to)
 	if page, err := os.ReadFile(filepath.Join(to, "page")); string(page) != want {
 		s.t.Fatalf("the latest recovery point has %q, expected %q: %v", page, want, err)
 	}
@@ -200,10 +200,10 @@ func TestPlansRestoreFiles(t *testing.T) {
 	later := nextSecond()
 	city.publish("encrypted")
 	city.must("replication", "run", "uploads")
-	city.execute("failover", "repair", "--at", at)
+	city.execute("restore", "--plan", "repair", "--at", at)
 	city.hasPages("third", "stale", "encrypted")
 	city.latestIs("third")
-	city.execute("failover", "repair", "--at", later)
+	city.execute("restore", "--plan", "repair", "--at", later)
 	city.hasPages("fourth", "stale", "encrypted", "third")
 	city.latestIs("fourth")
 	t.Log(city.must("status"))

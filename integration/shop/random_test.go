@@ -46,7 +46,7 @@ var mainEvents = []struct {
 	}},
 	{"restore", func(d *draft) {
 		d.add(withRestores, "wait 2s", "run city-a date -u +%FT%TZ >/run/before", "wait 2s", "drop-table city-a", "wait 1s")
-		d.add("run city-a pharos failover repair --at $(cat /run/before) --reason INC-1", "finish city-a", "await city-a")
+		d.add("run city-a pharos restore --plan repair --at $(cat /run/before) --reason INC-1", "finish city-a", "await city-a")
 	}},
 }
 

@@ -73,7 +73,7 @@ func TestFixedNights(t *testing.T) {
 const deletedByMistake = `with-restores
 wait 62s
 delete-orders
-run city-a pharos failover repair --at $(date -u -d '1 minute ago' +%FT%TZ) --reason INC-12
+run city-a pharos restore --plan repair --at $(date -u -d '1 minute ago' +%FT%TZ) --reason INC-12
 finish city-a
 await city-a`
 

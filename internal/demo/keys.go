@@ -16,7 +16,7 @@ import (
 func (d *Demo) makeKeys(ctx context.Context) (map[string]string, error) {
 	path := filepath.Join(d.Dir, keysFile)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		key, err := d.pharos(ctx, "cluster", "keys", "new")
+		key, err := d.pharos(ctx, "cluster", "gossip-key", "new")
 		if err != nil {
 			return nil, err
 		}
