@@ -249,7 +249,7 @@ type note struct {
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
-	// EndPosition is that up to which a restore needs the log. Release 0.1.0 did not store it.
+	// EndPosition is that up to which a restore needs the log.
 	EndPosition string `json:"end_position,omitempty"`
 	LogNote
 	// Method says how a base backup was made, if its engine has several ways. A reason may follow a comma.
@@ -279,7 +279,7 @@ type note struct {
 // LogNote has the facts with which the log between old base backups is deleted. They are stored with a recovery point, so
 // they are as safe as that, and known before anything is deleted.
 type LogNote struct {
-	// CompleteAt is a position before which the log has all commits until the End of the point. It is empty if the server was lost just then, and in release 0.1.0.
+	// CompleteAt is a position before which the log has all commits until the End of the point. It is empty if the server was lost just then.
 	CompleteAt string `json:"complete_at,omitempty"`
 	// LogFrom is the End of the first base backup whose log is kept up to this one; zero if all are.
 	LogFrom time.Time `json:"log_from,omitzero"`

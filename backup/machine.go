@@ -13,7 +13,7 @@ const (
 	imageSuffix    = ".raw" // after the name of the disk
 )
 
-// machineFormat is the note.Format of the recovery point of a machine. Release 0.1.0 would take its disks for damaged.
+// machineFormat is the note.Format of the recovery point of a machine. Its disks have two levels (ADR 53).
 const machineFormat = 1
 
 // Machine is the state of a virtual machine at one moment.

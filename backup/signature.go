@@ -13,7 +13,7 @@ import (
 )
 
 // signatureHeader tells the versions that Pharos has written from those of others with the same credentials. Its value is
-// MD5.NOTE.TAG. Copies of a version keep it. Release 0.1.0 did not write it.
+// MD5.NOTE.TAG. Copies of a version keep it.
 const signatureHeader = "X-Amz-Meta-Pharos-Signature"
 
 func (k Key) signature(key string, sum, note []byte) string {

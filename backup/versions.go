@@ -28,7 +28,7 @@ type Inspector struct {
 	Bucket store.Versioner
 	Prefix string // of the repository
 	Key    Key
-	// AllSign reports that no node has a release without signatures, so unsigned new objects are from others.
+	// AllSign reports that unsigned new objects count as tampering. Otherwise, other tools may rewrite objects.
 	AllSign bool
 }
 

@@ -47,9 +47,9 @@ const (
 // address, any node answers to the sender's port. It ignores further bytes.
 const pingMessage = "\x00" + "\x81\xa5SeqNo\x01"
 
-// ErrNoEcho is the error of a stream that ends after the handshake. Either the other node has an
-// earlier release, or it lacks the first gossip key of this node and answers no datagram either.
-var ErrNoEcho = errors.New("the stream has ended after the handshake")
+// errNoEcho is the error of a stream that ends after the handshake. If the other node lacks
+// the first gossip key of this node, it answers no datagram either.
+var errNoEcho = errors.New("the stream has ended after the handshake")
 
 // Path has the results of a test. An error is nil if its step has passed or was left out.
 type Path struct {
@@ -83,7 +83,7 @@ func (p Path) Fault() PathFault {
 	switch {
 	case errors.Is(p.Stream, ErrWrongKey), p.Stream != nil && p.Datagram != nil:
 		return NoPathFault
-	case p.Stream != nil && !errors.Is(p.Stream, ErrNoEcho):
+	case p.Stream != nil:
 		return StreamsFail
 	case p.Segment != nil:
 		return SegmentsDropped
@@ -97,7 +97,7 @@ func (p Path) Fault() PathFault {
 
 // silent reports whether nothing has shown that the other node runs.
 func (p Path) silent() bool {
-	return p.Stream != nil && p.Datagram != nil && !errors.Is(p.Stream, ErrNoEcho)
+	return p.Stream != nil && p.Datagram != nil && !errors.Is(p.Stream, errNoEcho)
 }
 
 // CheckPath tests the path from the listen address of a node to another node, without joining the
@@ -155,7 +155,7 @@ func (t pathTest) testStream(ctx context.Context, p *Path) {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		p.Segment = err
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
-		p.Stream = fmt.Errorf("%w: %w", ErrNoEcho, err)
+		p.Stream = fmt.Errorf("%w: %w", errNoEcho, err)
 	default:
 		p.Stream = err
 	}

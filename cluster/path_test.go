@@ -112,8 +112,8 @@ func TestUnansweredTestsCountOnlyWhileEchoesPass(t *testing.T) {
 	}
 }
 
-// An earlier release closes the stream at the first byte of an echo.
-func TestAStreamWithoutEchoIsNoFault(t *testing.T) {
+// A firewall can pass the handshake, and end the stream at its first data.
+func TestAStreamWithoutEchoFails(t *testing.T) {
 	keys := [][]byte{randomBytes(32)}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -129,8 +129,8 @@ func TestAStreamWithoutEchoIsNoFault(t *testing.T) {
 	}()
 	var p Path
 	pathTest{keys, addr, addr, testTimeout}.testStream(t.Context(), &p)
-	if p.Fault() != NoPathFault {
-		t.Errorf("found the fault %d in %+v, want none", p.Fault(), p)
+	if p.Fault() != StreamsFail {
+		t.Errorf("found the fault %d in %+v, want that streams fail", p.Fault(), p)
 	}
 }
 

@@ -132,7 +132,7 @@ type Host struct {
 	Archs    map[string]Arch `json:"archs,omitempty"`
 	Machines []Identity      `json:"machines,omitempty"`
 
-	Resources     []Resource `json:"resources"`                   // nil if the node has an earlier release, which has none of the fields below
+	Resources     []Resource `json:"resources"`                   // nil if the host was not inspected, like the fields below
 	HugeMemory    uint64     `json:"huge_memory_bytes,omitempty"` // free
 	Firmware      []Firmware `json:"firmware,omitempty"`
 	FirmwareFiles []string   `json:"firmware_files,omitempty"`

@@ -152,7 +152,7 @@ func resourcesOf(h *Hypervisor) []Resource {
 // lacks reports whether a host is known to lack a resource for a machine with so many bytes of memory.
 func (h Host) lacks(r Resource, memory uint64) bool {
 	switch {
-	case h.Resources == nil: // that release replaces nothing, and encrypts nothing
+	case h.Resources == nil: // only a secret is unlikely to exist on an unknown host
 		return r.kind() == secret
 	case r == hugePages:
 		return h.HugeMemory < memory

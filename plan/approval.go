@@ -101,7 +101,7 @@ func (r records) approvalsOf(run *Run, cfg Config, now time.Time) (valid []Appro
 	slices.SortFunc(all, func(a, b Approval) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.key(), b.key())) })
 	for _, a := range all {
 		current := a.At.Before(now.Add(approvalSkew)) && now.Before(a.At.Add(approvalLife))
-		// An older release stores this kind from all nodes (ADR 27).
+		// A node can have lost its role since.
 		if !current || !cfg.executes(a.node) || !a.Question.answers(*run.Question) {
 			continue
 		}

@@ -307,7 +307,7 @@ func TestLaterQuestionsNeedApprovals(t *testing.T) {
 		m.Approved(all.approvalsOf(&m.Run, cfg, now), now)
 	}
 	m.Checked(asks, now)
-	m.Obey(Command{Action: "confirm", Question: m.Question}, policy.Stamp{Wall: 1}, now) // as an older release writes it
+	m.Obey(Command{Action: "confirm", Question: m.Question}, policy.Stamp{Wall: 1}, now) // a plain confirmation, instead of an approval
 	approve("ann")
 	if len(m.Confirmed) > 0 {
 		t.Fatalf("one operator has confirmed %+v", m.Confirmed)

@@ -16,7 +16,7 @@ import (
 )
 
 // A run in the state Requested has no driver, and is not among records.runs. So it holds no lock, replaces no
-// run and delays no automatic failover. Older releases ignore a record with this state (ADR 51).
+// run and delays no automatic failover (ADR 51).
 
 // reviewInterval is the time between two dry runs that renew the question of a requested run.
 const reviewInterval = 15 * time.Second
@@ -45,7 +45,7 @@ func (r *Runner) request(ctx context.Context, cfg Config, plan Plan, run Run) (R
 			}
 		}
 	}
-	owner, _ := cfg.withSameFile(status).owner(status, run.To) // a node with an older release ignores the request
+	owner, _ := cfg.withSameFile(status).owner(status, run.To) // a node with another file may lack the plan
 	run.State, run.LowTTL, run.Owner, run.Operators = Requested, false, cmp.Or(owner, cfg.Node), max(plan.Approvals, 1)
 	if n := len(all.runs); n > 0 {
 		run.LastStart = all.runs[n-1].Started

@@ -470,7 +470,7 @@ func (r *Run) Permits(c Command) error {
 func (m *Machine) Approved(approvals []Approval, now time.Time) {
 	justStarted := m.State == Running && m.Step == StepCheck && len(m.Steps)+len(m.Confirmed) == 0
 	if justStarted && m.needsApprovals(m.plan) {
-		m.reject(only("it was started without the approvals that its plan needs: install the same file and release on all nodes"), now)
+		m.reject(only("it was started without the approvals that its plan needs: install the same file on all nodes"), now)
 	}
 	if m.accept(approvals) {
 		m.next = time.Time{}

@@ -152,7 +152,7 @@ func (c Config) firstOwner(status policy.Status, run *Run) (policy.NodeID, error
 	p := c.planOf(run.Request)
 	restoresData := len(run.Restores) > 0 || run.inPlace()
 	dependsOnPlans := p != nil && (p.Group != "" || len(p.After) > 0)
-	if restoresData || dependsOnPlans { // a node with an older file or release may ignore the run
+	if restoresData || dependsOnPlans { // a node with another file may ignore the run
 		if owner, err := c.withSameFile(status).owner(status, run.To); err == nil {
 			return owner, nil
 		}

@@ -8,8 +8,7 @@ import (
 	"github.com/scloudstack/pharos/policy/words"
 )
 
-// asOfStep records that a run reads former versions. Earlier releases ignore Request.AsOf, and would restore from the
-// objects of an attacker. They do not continue a run with this step.
+// asOfStep records that a run reads former versions, and checks that no state is from the objects of an attacker.
 type asOfStep work
 
 // withAsOf returns the steps of a request, with that step if it reads former versions.

@@ -35,7 +35,7 @@ type Choice struct {
 	// Behind reports that the store has a later state, which can't be restored or is not accepted. Warning says why.
 	Behind bool `json:"behind,omitzero"`
 
-	// The other fields are for Destination.Obstacles. Earlier releases did not store Holes, Version and Owners.
+	// The other fields are for Destination.Obstacles.
 	Size    int64  `json:"size_bytes,omitempty"`
 	Holes   int64  `json:"hole_bytes,omitempty"` // the part of Size that used no space at the source
 	Log     int64  `json:"log_bytes,omitzero"`   // that a restore fetches before it applies any; an estimate, and 0 if not known

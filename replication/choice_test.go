@@ -251,8 +251,6 @@ func TestWarningsOfDestination(t *testing.T) {
 	}{
 		{Destination{}, Choice{Owners: "0:0"}, ""},
 		{Destination{Chown: true}, Choice{}, ""},
-		{Destination{}, Choice{}, "does not list their owners"},
-		{Destination{Server: &dblog.Installation{}}, Choice{}, "version of the server is not checked"},
 		{Destination{Server: &dblog.Installation{Linked: []string{"pg_wal"}}}, Choice{Version: "15"}, "pg_wal become folders"},
 	} {
 		if got := strings.Join(c.at.Warnings(c.state), "; "); !strings.Contains(got, c.want) || c.want == "" && got != "" {

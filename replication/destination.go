@@ -193,12 +193,6 @@ func (t Destination) KeyObstacles(c Choice) []words.Obstacle {
 
 // Warnings returns the facts that an operator must know before a state is restored at the destination.
 func (t Destination) Warnings(c Choice) (all []string) {
-	switch {
-	case t.Server != nil && c.Version == "":
-		all = append(all, "the version of the server is not checked, because an earlier release has made the base backup")
-	case t.Server == nil && c.Owners == "" && !t.Chown:
-		all = append(all, "the node restores all files as its own, and the recovery point of an earlier release does not list their owners")
-	}
 	user := fmt.Sprint(" ", t.User, ":")
 	ownsNoFile := c.Owners != "" && !strings.Contains(" "+c.Owners, user)
 	if t.Server == nil && t.User != 0 && ownsNoFile {

@@ -22,7 +22,6 @@ type idleState struct {
 	renewal   string        // of the last record
 	ahead     time.Duration // of this node's clock, compared with the time of that record when it was first read
 	requested time.Time     // see Replicator.needOwner
-	displaced time.Time     // when another node took the lease that this node had released, although there was no work
 }
 
 // Usage is the use of buckets by one node for a copy.
@@ -33,10 +32,6 @@ type Usage struct {
 
 // noteOwner takes the owner and the time of a record. The caller holds mu.
 func (j *job) noteOwner(r store.LeaseRecord) {
-	takenByOther := j.owner == j.cfg.Node && r.Owner != j.owner
-	if j.idle && takenByOther && !j.hasWork() {
-		j.displaced = time.Now()
-	}
 	if r.Renewal != j.renewal {
 		j.ahead = time.Since(r.Renewed)
 		if j.renewal == "" && j.ahead > abandonedAfter {
@@ -63,13 +58,10 @@ func (j *job) noteUnread() {
 // rest releases the lease unless the next run starts soon. The log of a database is stored all the time, and short locks
 // can't wait until a dead owner of a released lease is replaced.
 func (j *job) rest(untilRun time.Duration) {
-	j.mu.Lock()
-	contested := time.Since(j.displaced) < time.Hour // a node of release 0.1.0 would take it and give it back all the time
-	j.mu.Unlock()
 	streams, lock := j.dataset.traits().hasLog, j.target.S3.Lock
 	shortLock := lock.Period > 0 && lockMargin(lock) < time.Hour
 	needsOwner := streams || shortLock
-	if untilRun > restBefore && !needsOwner && !contested {
+	if untilRun > restBefore && !needsOwner {
 		j.lease.Rest()
 	}
 }

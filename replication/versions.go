@@ -132,7 +132,7 @@ func (d Dataset) inspection(target Location) (i inspection, err error) {
 	return i, err
 }
 
-// locked reports whether the store has a lock. Then all nodes sign their objects, because earlier releases reject that key.
+// locked reports whether the store has a lock.
 func (l Location) locked() bool { return l.S3.Lock.Period > 0 }
 
 // find returns the tampering with the index and the settings, and that with the data.

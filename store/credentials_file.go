@@ -39,15 +39,18 @@ func readProfile(path, profile string) (issuer, error) {
 	if err != nil {
 		return issuer{}, fmt.Errorf("credentials: %w", err)
 	}
-	all, last := parseProfiles(string(data))
-	found := strings.Join(slices.Sorted(maps.Keys(all)), " or ")
+	all := parseProfiles(string(data))
+	names := slices.Sorted(maps.Keys(all))
+	found, chosen := strings.Join(names, " or "), cmp.Or(profile, "default") // as with the tools of AWS
 	switch {
 	case profile != "" && all[profile] == nil:
 		return issuer{}, fmt.Errorf("%w %q: %s has credentials for %s", ErrProfile, profile, path, cmp.Or(found, "no profile"))
-	case profile == "" && len(all) > 1 && last != "default": // release 0.1.0 used the last, and the AWS tools use the default
+	case all[chosen] == nil && len(all) == 1:
+		chosen = names[0]
+	case all[chosen] == nil && len(all) > 1:
 		return issuer{}, fmt.Errorf("%w: %s has several: set profile to %s, or move the profile to a file of its own", ErrProfile, path, found)
 	}
-	keys, name := all[cmp.Or(profile, last)], path
+	keys, name := all[chosen], path
 	if profile != "" {
 		name = fmt.Sprintf("profile %s in %s", profile, path)
 	}
@@ -71,9 +74,9 @@ func readProfile(path, profile string) (issuer, error) {
 
 var profileHeading = regexp.MustCompile(`^\s*\[\s*(?:profile\s+)?([^\]]*?)\s*\]`)
 
-// parseProfiles returns the keys of each profile that has credentials, and the name of the last such profile.
-func parseProfiles(text string) (all map[string]map[string]string, last string) {
-	all = map[string]map[string]string{}
+// parseProfiles returns the keys of each profile that has credentials.
+func parseProfiles(text string) map[string]map[string]string {
+	all := map[string]map[string]string{}
 	profile := "default"
 	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
 		if heading := profileHeading.FindStringSubmatch(line); heading != nil {
@@ -82,13 +85,13 @@ func parseProfiles(text string) (all map[string]map[string]string, last string) 
 		key, value, _ := strings.Cut(line, "=")
 		switch key = strings.ToLower(strings.TrimSpace(key)); key {
 		case "aws_access_key_id", "aws_secret_access_key", "aws_session_token", "credential_process":
-			if last = profile; all[profile] == nil {
+			if all[profile] == nil {
 				all[profile] = map[string]string{}
 			}
 			all[profile][key] = strings.TrimSpace(value)
 		}
 	}
-	return all, last
+	return all
 }
 
 var (

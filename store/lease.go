@@ -32,8 +32,7 @@ type LeaseRecord struct {
 	// Renewal is different after each renewal. Orders leave it unchanged.
 	Renewal string    `json:"renewal"`
 	Renewed time.Time `json:"renewed"` // by the owner's clock, for display
-	// Released equals Renewal while the lease is released: see Idle. It is no boolean, because release 0.1.0 keeps the
-	// field when it takes over.
+	// Released equals Renewal while the lease is released: see Idle. So each renewal ends the release.
 	Released string `json:"released,omitzero"`
 	// Yields reports that the owner leaves the lease to a node with priority. Such a node names itself in Successor.
 	Yields    bool   `json:"yields,omitempty"`

@@ -55,7 +55,6 @@ func TestReleasedLease(t *testing.T) {
 	}
 }
 
-// A node of release 0.1.0 keeps the field when it renews the lease.
 func TestRenewalEndsRelease(t *testing.T) {
 	if (store.LeaseRecord{Owner: "old", Renewal: "2", Released: "1"}).Idle() {
 		t.Error("the lease counts as released")

@@ -183,7 +183,7 @@ func (s *stream) checkNotRolledBack(ctx context.Context, generation string, time
 	return fmt.Errorf("the server was set back to an earlier state, so it is assumed that %w", ErrGap)
 }
 
-// Base is the part of the log that was written during a base backup. End is empty for those of release 0.1.0.
+// Base is the part of the log that was written during a base backup.
 type Base struct{ Position, End string }
 
 // Timelines has the timelines after the first timeline of each generation, the latest first.
@@ -236,13 +236,11 @@ func (l Log) Timelines(ctx context.Context, bases []Base, at time.Time) (Timelin
 				return nil, err
 			}
 			begun, err := l.begun(ctx, system, h, line, at)
-			switch {
-			case err != nil:
+			if err != nil {
 				return nil, err
-			case begun && !at.IsZero() && h.Since.After(at):
+			}
+			if begun && !at.IsZero() && h.Since.After(at) {
 				h.Since = at
-			case !begun && h.Since.IsZero():
-				continue
 			}
 			found[system] = append(found[system], datedLine{line, h.Since, h.Before})
 		}
@@ -281,10 +279,7 @@ func (b Base) system() string {
 
 // within reports whether the timelines contain all of a base backup.
 func (b Base) within(system string, line []branch) bool {
-	stream, start, _ := parsePosition(b.Position) // an invalid one is in no timeline
-	if b.End == "" {
-		b.End = position(stream, start+Segment) // the server begins a new segment for each backup
-	}
+	stream, _, _ := parsePosition(b.Position) // an invalid one is in no timeline
 	return slices.ContainsFunc(line, func(t branch) bool {
 		return walStream(system, t.timeline) == stream && b.End <= position(stream, t.end)
 	})

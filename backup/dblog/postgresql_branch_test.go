@@ -59,7 +59,4 @@ func TestAncestor(t *testing.T) {
 	if got := lines.Ancestor(bases[:2], hour(11)); got != -1 {
 		t.Errorf("found the abandoned base backup %d", got)
 	}
-	if got := lines.Ancestor([]Base{{Position: base(5, 0).Position}, {Position: base(1, 0).Position}}, hour(11)); got != 1 {
-		t.Errorf("found base backup %d of release 0.1.0, want 1", got)
-	}
 }

@@ -44,8 +44,8 @@ Notifies nobody without --notify. Tests that are not possible are listed as
 "not tested".
 
 --call-rebuild calls the rebuild script with --check for each member, also the
-primary. The script of release 0.1.0, a wrapper or a forced command of ssh other
-than rebuild-only may take that for a real rebuild.
+primary. A wrapper, or a forced command of ssh other than rebuild-only, may take
+that for a real rebuild.
 
 Exit codes: 0 no test has failed · 1 a test has failed.`,
 		Example: `  sudo pharos doctor

@@ -21,7 +21,7 @@ import (
 
 // Version describes the running program.
 type Version struct {
-	Version string    `json:"version" doc:"release, or the commit of a development build" example:"0.1.0"`
+	Version string    `json:"version" doc:"release, or the commit of a development build" example:"0.2.0"`
 	Commit  string    `json:"commit,omitempty"`
 	Built   time.Time `json:"built,omitzero" doc:"time of the commit"`
 	Go      string    `json:"go" example:"go1.26.8"`

@@ -59,12 +59,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 // planServices reads a list of services, or the word all: the services with an endpoint in p.From.
 func (r *settingsReader) planServices(p *plan.Plan, n *yamlNode) {
 	n.accepts(wordsForm("all"))
-	all := n.kind == scalar && n.text == "all"
-	if all && r.serviceNodes["all"] != nil { // the meaning in release 0.1.0
-		r.warnf(n, "means only the service with the name all: write [all], or rename that service")
-		all = false
-	}
-	if !all {
+	if n.kind != scalar || n.text != "all" {
 		distinct(r.decoder, &p.Services, "names of services", true, r.serviceRef)(n)
 		return
 	}

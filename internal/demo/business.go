@@ -29,14 +29,8 @@ func (d *Demo) prepareDatabase(ctx context.Context) error {
 	if !d.NoDatabase {
 		d.lacks = err
 	}
-	change := ""
 	if without != (saved.Bin == "") && len(d.state.Written) > 0 {
-		change = "this demo and the last one differ in having a database"
-	} else if saved.Bin != "" && !saved.Backups {
-		change = "the database of the last demo can't be backed up"
-	}
-	if change != "" {
-		if err := d.startOver(change); err != nil {
+		if err := d.startOver("this demo and the last one differ in having a database"); err != nil {
 			return err
 		}
 		saved = databaseState{}
@@ -71,7 +65,7 @@ func (d *Demo) newDatabase(in installation) (databaseState, error) {
 	}
 	port, err := freePort()
 	stores, storesErr := freePort()
-	return databaseState{Bin: in.bin, Port: uint16(port), Stores: uint16(stores), Password: rand.Text(), Backups: true}, errors.Join(err, storesErr, in.makeFolder(link))
+	return databaseState{Bin: in.bin, Port: uint16(port), Stores: uint16(stores), Password: rand.Text()}, errors.Join(err, storesErr, in.makeFolder(link))
 }
 
 // startOver deletes the state of the nodes and their data: after a change of the database, their

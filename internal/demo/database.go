@@ -53,8 +53,6 @@ type databaseState struct {
 	Port     uint16 `json:"port"`
 	Stores   uint16 `json:"stores"`   // port on which the nodes serve the uploads to each other
 	Password string `json:"password"` // of all accounts: other users of this machine can reach the servers
-	// Backups is false for the servers of an earlier release, whose log has segments that can't be backed up.
-	Backups bool `json:"backups,omitzero"`
 	// Dropped is the last second before the last drop of the table orders; zero if there was none.
 	Dropped time.Time `json:"dropped,omitzero"`
 }

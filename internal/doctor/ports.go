@@ -104,8 +104,6 @@ func (d *doctor) peerPorts(ctx context.Context, p *peer) []Finding {
 		switch {
 		case !t.address.IsValid():
 			found = append(found, notTested("it does not listen on the address of the node", "").of(t.purpose+" over "+t.network))
-		case i == 0 && errors.Is(errs[0], cluster.ErrNoEcho) && path.Datagram == nil:
-			found = append(found, notTested("it ends the test after the handshake, as an earlier release does", "").of(t.String()))
 		case i == 1 && errors.Is(errs[0], cluster.ErrWrongKey):
 			found = append(found, notTested("it needs the same gossip key", "").of(t.String()))
 		default:

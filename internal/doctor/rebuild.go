@@ -12,7 +12,7 @@ import (
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
-// rebuild calls a program only on request: a wrapper, a forced command of ssh or the script of release 0.1.0 could
+// rebuild calls a program only on request: a wrapper or a forced command of ssh could
 // take --check for the order to rebuild, and the configuration does not show them.
 func (d *doctor) rebuild() {
 	for _, db := range d.Settings.Databases.Databases {
