@@ -169,15 +169,6 @@ func (t *table) trim() {
 	}
 }
 
-// size returns the memory of the table in bytes.
-func (t *table) size() int {
-	n := 8 * len(t.slots)
-	for _, c := range t.chunks {
-		n += cap(c)
-	}
-	return n
-}
-
 // entry holds the answers of a name. Data of other entries may follow.
 type entry []byte
 

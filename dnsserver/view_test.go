@@ -176,3 +176,12 @@ func BenchmarkCompileZone(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/record")
 	b.ReportMetric(float64(size)/n, "B/record")
 }
+
+// size returns the memory of the table in bytes.
+func (t *table) size() int {
+	n := 8 * len(t.slots)
+	for _, c := range t.chunks {
+		n += cap(c)
+	}
+	return n
+}

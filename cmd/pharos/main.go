@@ -15,14 +15,14 @@ import (
 	"github.com/scloudstack/pharos/machine"
 )
 
-func main() { os.Exit(run(nil)) }
+func main() { os.Exit(new(app).run()) }
 
 // run returns the exit code instead of exiting, so that deferred calls run.
-func run(mirror *page) int {
+func (a *app) run() int {
 	drill.Inside()
 	machine.Helper()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	a := &app{out: os.Stdout, err: os.Stderr, getenv: os.Getenv, mirror: mirror}
+	a.out, a.err, a.getenv = os.Stdout, os.Stderr, os.Getenv
 	return a.execute(ctx, os.Args[1:])
 }

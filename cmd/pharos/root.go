@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
+	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -22,6 +23,8 @@ type app struct {
 	getenv   func(string) string
 	// mirror also gets all wrapped text. With it, tests check the width while they match whole sentences.
 	mirror *page
+	// serving gets the node of serve before it runs; nil except in tests, which record the input of its summary.
+	serving func(n *node.Node, dataDir string)
 
 	output  string
 	dataDir string

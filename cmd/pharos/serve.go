@@ -84,6 +84,9 @@ func (a *app) serve(ctx context.Context, f serveFlags) error {
 	if err != nil {
 		return err
 	}
+	if a.serving != nil {
+		a.serving(n, settings.DataDir)
+	}
 	return n.Run(ctx)
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,6 +19,7 @@ import (
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
+	"github.com/scloudstack/pharos/internal/node"
 	"github.com/scloudstack/pharos/internal/summary"
 )
 
@@ -167,25 +169,57 @@ func (v *visitor) record(name, node string, sign *regexp.Regexp, settles bool) {
 			v.t.Errorf("%s: %s:\n%s", name, fault, problem)
 		}
 	}
+	reports, err := readReports(filepath.Join(v.dir(), node))
+	if err != nil || len(reports) == 0 {
+		v.t.Fatalf("%s: found %d reports, %v", name, len(reports), err)
+	}
 	if !*update {
 		return
 	}
 	client, ctx := api.NewSocketClient(api.SocketPath(filepath.Join(v.dir(), node))), context.Background()
 	defer client.Close()
-	var s situations.Situation
-	var errs [5]error
+	s := situations.Situation{Reports: reports}
+	var errs [4]error
 	s.Status, errs[0] = client.Status(ctx)
-	s.Reports, errs[1] = client.Reports(ctx)
-	s.Plans, errs[2] = client.Plans(ctx)
-	s.Datasets, errs[3] = client.Replication(ctx)
+	s.Plans, errs[1] = client.Plans(ctx)
+	s.Datasets, errs[2] = client.Replication(ctx)
 	s.Status.Summary = summary.Summary{} // situations.All makes it anew
 	text, err := json.Marshal(s)
 	if outside, err := os.Readlink(filepath.Join(v.dir(), "databases")); err == nil {
 		text = bytes.ReplaceAll(text, []byte(outside), []byte("/home/ann/databases"))
 	}
 	text = append(bytes.ReplaceAll(text, []byte(v.home), []byte("/home/ann")), '\n')
-	errs[4] = os.WriteFile(testkit.Path(v.t, "integration/situations/testdata/"+name+".json"), text, 0o644)
+	errs[3] = os.WriteFile(testkit.Path(v.t, "integration/situations/testdata/"+name+".json"), text, 0o644)
 	if err = errors.Join(append(errs[:], err)...); err != nil {
 		v.t.Fatal(err)
 	}
+}
+
+// reportsSocket is the abstract socket at which a node of these tests offers the reports behind its summary.
+func reportsSocket(dataDir string) string { return "@reports:" + dataDir }
+
+// serveReports answers each connection with the reports of all nodes. The API has only their summary.
+func serveReports(n *node.Node, dataDir string) {
+	l, err := net.Listen("unix", reportsSocket(dataDir))
+	if err != nil {
+		return // the name is too long or in use, and only readReports needs it
+	}
+	go func() { // it ends with the process
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			if s, err := n.Status(context.Background()); err == nil {
+				_ = json.NewEncoder(conn).Encode(s.Reports) // the reader reports a missing answer
+			}
+			conn.Close()
+		}
+	}()
+}
+
+func readReports(dataDir string) (reports []summary.NodeReport, err error) {
+	conn, err := net.Dial("unix", reportsSocket(dataDir))
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	err = json.NewDecoder(conn).Decode(&reports)
+	return reports, err
 }

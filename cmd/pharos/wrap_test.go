@@ -37,7 +37,7 @@ func layoutFault(text string, width int) error {
 // checkedMain is main for scripts. Whatever their COLUMNS, it fails if the output has a fault at the default width.
 func checkedMain() {
 	var text strings.Builder
-	code := run(&page{w: &text, width: defaultWidth})
+	code := (&app{mirror: &page{w: &text, width: defaultWidth}, serving: serveReports}).run()
 	if err := layoutFault(text.String(), defaultWidth); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 99

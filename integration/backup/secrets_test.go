@@ -427,7 +427,7 @@ func (s *secretNode) runCommands() {
 			s.t.Errorf("pharos %s: %s", command, out)
 		}
 	}
-	for _, path := range strings.Fields(`/ /explain/shop /explain/queue /metrics /v1/status /v1/summary /v1/findings /v1/cluster /v1/events /v1/audit /v1/replication /v1/plans`) {
+	for _, path := range strings.Fields(`/ /explain/shop /explain/queue /metrics /v1/status /v1/summary /v1/cluster /v1/events /v1/audit /v1/replication /v1/plans`) {
 		s.get(path)
 	}
 	s.searchLog()

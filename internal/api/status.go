@@ -58,7 +58,7 @@ type Status struct {
 	Folders   appfolder.States    `json:"folders,omitempty" doc:"the folders that applications use, or would use after a failover"`
 	Places    []restorer.Status   `json:"places,omitempty" doc:"the places where datasets can be restored, with the data that restores have replaced"`
 
-	Reports []summary.NodeReport `json:"-"` // from which Summary is made, with Decision; see Client.Reports
+	Reports []summary.NodeReport `json:"-"` // from which Summary is made, with Decision
 }
 
 // NodeStatus is the state of the process.
@@ -112,12 +112,6 @@ func (h handlers) registerStatus(api huma.API) {
 		"Alarms, sites, services, endpoints with their health, orders and zones.", h.backend.Status)
 	registerRead(api, "/v1/summary", "summary", "Verdict, problems and services",
 		"Problems are grouped by cause, with the next command. Each problem is an alarm.", h.backend.Summary)
-	registerRead(api, "/v1/findings", "findings", "Findings of each node",
-		"The faults that each node reports, before the summary groups them by cause. This node is the first.",
-		func(ctx context.Context) ([]summary.NodeReport, error) {
-			s, err := h.backend.Status(ctx)
-			return s.Reports, err
-		})
 	type explainInput struct {
 		Name   string `query:"name" required:"true" minLength:"1" maxLength:"255" doc:"a steered name" example:"www.shop.example"`
 		Client string `query:"client" maxLength:"45" doc:"address of the client; empty: a client outside all groups" example:"10.1.2.3"`
@@ -155,11 +149,6 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 // Summary returns the verdict, the problems and the state of each service.
 func (c *Client) Summary(ctx context.Context) (summary.Summary, error) {
 	return get[summary.Summary](ctx, c, "/v1/summary", nil)
-}
-
-// Reports returns the findings of each node, from which the summary is made.
-func (c *Client) Reports(ctx context.Context) ([]summary.NodeReport, error) {
-	return get[[]summary.NodeReport](ctx, c, "/v1/findings", nil)
 }
 
 // Explain returns the reasons for the answer to a name. The zero address is a client outside all

@@ -63,20 +63,6 @@ func OpenFolder(path string) (*os.File, error) {
 	return Open(path, unix.O_PATH|unix.O_DIRECTORY, 0)
 }
 
-// OpenParent returns the folder that has the file at a path, or would have it, and its name there.
-// If the path ends with a link, they are those of its target. The caller must not follow the name.
-func OpenParent(path string) (folder *os.File, name string, err error) {
-	end, err := new(walk).resolve(path)
-	if err != nil {
-		return nil, "", pathError("open", path, err)
-	}
-	closeFD(end.file)
-	if end.folder < 0 { // a file that was named by its descriptor
-		return nil, "", pathError("open", path, unix.ENOTDIR)
-	}
-	return os.NewFile(uintptr(end.folder), realPath(end.folder)), end.name, nil
-}
-
 // Resolve returns an absolute path without links. Its last parts may be missing, also behind a link.
 // The result serves records and comparisons: open it through this package too.
 func Resolve(path string) (string, error) {

@@ -57,9 +57,6 @@ func TestNameOutlivesThePath(t *testing.T) {
 	if text, err := io.ReadAll(second); string(text) != "text" {
 		t.Errorf("found %q, %v", text, err)
 	}
-	if folder, _, err := OpenParent(Name(first)); err == nil {
-		t.Errorf("found the folder %v, expected an error", folder)
-	}
 }
 
 func TestMkdirAll(t *testing.T) {
@@ -102,7 +99,6 @@ func TestNothingIsDoneThroughARefusedLink(t *testing.T) {
 	_, errs["MkdirAll"] = MkdirAll(at+"new", 0o700)
 	_, errs["OpenRoot"] = OpenRoot(at)
 	_, errs["Size"] = Size(t.Context(), at+"file")
-	_, _, errs["OpenParent"] = OpenParent(at + "file")
 	for name, err := range errs {
 		if Refusal(err) == nil {
 			t.Errorf("%s: found %v, expected a refused link", name, err)
