@@ -26,6 +26,14 @@ type Memory struct {
 	Jump    time.Duration `json:"jump,omitempty"`   // its size; negative if the clock was set back
 }
 
+// LastTrusted returns the last time at which a node has served with a trusted clock; zero if it never did.
+func (m Memory) LastTrusted(lastServed time.Time) time.Time {
+	if m.Doubted {
+		return m.Trusted
+	}
+	return lastServed
+}
+
 // Guard judges the clock of a node. It is safe for concurrent use.
 type Guard struct {
 	mu      sync.Mutex
@@ -58,10 +66,7 @@ func (c peerClock) at(now time.Time) time.Time { return c.time.Add(now.Sub(c.arr
 // A clock that is ahead looks like a long downtime. Only peers can tell them apart, so a node
 // without peers counts more than Hold of downtime as a jump.
 func New(peers []policy.NodeID, lastServed time.Time, m Memory, now time.Time) *Guard {
-	g := &Guard{started: now, anchor: now, peers: peers, clocks: map[policy.NodeID]peerClock{}, trusted: lastServed, trustedAt: now}
-	if m.Doubted {
-		g.trusted = m.Trusted
-	}
+	g := &Guard{started: now, anchor: now, peers: peers, clocks: map[policy.NodeID]peerClock{}, trusted: m.LastTrusted(lastServed), trustedAt: now}
 	if since := now.Sub(m.Jumped); since < Hold {
 		g.jumped, g.jump = now.Add(-max(since, 0)), m.Jump
 	}

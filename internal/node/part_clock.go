@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/json"
 
+	"github.com/scloudstack/pharos/internal/clockguard"
 	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -29,4 +30,10 @@ func (l *loop) saveClock() {
 	if text, err := json.Marshal(m); err == nil { // it fails only after the year 9999
 		l.disk.Mark(disk.Marks{Clock: text})
 	}
+}
+
+// clockMemory returns the state of the clock in a data folder.
+func clockMemory(st disk.Stored) (m clockguard.Memory) {
+	_ = json.Unmarshal(st.Marks.Clock, &m) // it is missing if the clock was always trusted
+	return m
 }

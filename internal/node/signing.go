@@ -2,13 +2,10 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"runtime/debug"
 	"slices"
 	"time"
 
-	"github.com/scloudstack/pharos/internal/clockguard"
-	"github.com/scloudstack/pharos/internal/disk"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -46,15 +43,6 @@ func (n *Node) signZones(next, before *deployment) {
 		}
 		z.served = n.keeper.Sign(z.served, signer, previous)
 	}
-}
-
-// lastTrusted returns the last time at which the node served with a trusted clock; zero if it never did.
-func lastTrusted(st disk.Stored) time.Time {
-	var m clockguard.Memory
-	if json.Unmarshal(st.Marks.Clock, &m) == nil && m.Doubted {
-		return m.Trusted
-	}
-	return st.Stamped
 }
 
 // followDay renews the signatures once the day has changed.

@@ -89,7 +89,7 @@ func (siteLostKind) describe(before, _ *State, e policy.Entry, p *policy.Preview
 	if !e.Deleted && !before.quorum {
 		p.Warnings = append(p.Warnings, fmt.Sprintf(
 			"this node reaches only %d of %d sites: if the other side declares this site lost too, the earlier order wins when they reconnect",
-			before.reachableSiteCount(), before.votingSiteCount))
+			before.countSites(before.siteReachable), before.votingSiteCount))
 	}
 }
 

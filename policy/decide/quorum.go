@@ -78,22 +78,28 @@ func (st *step) updateVotingSites() {
 // quorumSize returns the smallest number of voting sites that is more than half of them.
 func (s *State) quorumSize() int { return s.votingSiteCount/2 + 1 }
 
-// reachableSiteCount returns the number of voting sites that this node reaches, including its own.
-func (s *State) reachableSiteCount() int {
-	n := 0
+// countSites returns the number of voting sites for which a condition holds.
+func (s *State) countSites(holds func(site int) bool) (n int) {
 	for site, voting := range s.votingSites {
-		if voting && s.siteReachable(site) {
+		if voting && holds(site) {
 			n++
 		}
 	}
 	return n
 }
 
+// holdsAtQuorum reports whether a condition holds for more than half of the voting sites. Without
+// any voting site, it always does.
+func (s *State) holdsAtQuorum(holds func(site int) bool) bool {
+	return s.votingSiteCount == 0 || s.countSites(holds) >= s.quorumSize()
+}
+
 // updateQuorum determines whether this node reaches more than half of the voting sites, including
 // its own. Without any voting site, a node always has quorum.
 func (st *step) updateQuorum() {
 	own := st.ix.ownSite()
-	quorum := st.votingSiteCount == 0 || st.reachableSiteCount() >= st.quorumSize() && own >= 0 && st.votingSites[own] && st.siteReachable(own)
+	ownVotes := own >= 0 && st.votingSites[own] && st.siteReachable(own)
+	quorum := st.votingSiteCount == 0 || ownVotes && st.holdsAtQuorum(st.siteReachable)
 	if quorum != st.quorum {
 		st.quorum = quorum
 		st.touchAll()
@@ -112,7 +118,7 @@ func (s *State) Reach() (quorum bool, unreachable []policy.SiteID) {
 			unreachable = append(unreachable, s.ix.sites[site].ID)
 		}
 	}
-	return s.votingSiteCount == 0 || s.reachableSiteCount() >= s.quorumSize(), unreachable
+	return s.holdsAtQuorum(s.siteReachable), unreachable
 }
 
 // SharesAnswers reports whether more than half of the voting sites have a reachable node with the
@@ -121,13 +127,7 @@ func (s *State) SharesAnswers() bool {
 	same := func(n int) bool {
 		return n == s.ix.self || s.peers[n].reachable && s.peers[n].vote.Digest == [8]byte(s.rev.Digest[:8])
 	}
-	sites := 0
-	for site, voting := range s.votingSites {
-		if voting && slices.ContainsFunc(s.ix.voters[site], same) {
-			sites++
-		}
-	}
-	return s.votingSiteCount == 0 || sites >= s.quorumSize()
+	return s.holdsAtQuorum(func(site int) bool { return slices.ContainsFunc(s.ix.voters[site], same) })
 }
 
 // contactGrace is the time after a start in which missing votes are expected.
