@@ -9,8 +9,8 @@
 // configuration, the entries and the time (choice.go chooses the endpoints,
 // move.go writes moves, answer.go answers).
 //
-// Votes are counted by site (peers.go, votecount.go, quorum.go). PreviewOrder is the
-// dry run of an order; kinds.go lists the files of its kinds. Explain and Status
+// The struct health counts votes by site (peers.go, votecount.go, quorum.go). PreviewOrder
+// is the dry run of an order; kinds.go lists the files of its kinds. Explain and Status
 // return the reasons. There are no sockets, clocks, goroutines, files or mutable globals,
 // so every failure can be replayed in a test; testdata has the transcripts.
 package decide

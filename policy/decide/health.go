@@ -6,6 +6,34 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
+// health has the checks of this node, the votes of all nodes, and the health and the quorum that
+// result from them. Its methods can't read orders, moves or answers. Methods of step change it,
+// because each change has effects on services, the log and the vote of this node.
+type health struct {
+	ix *index
+
+	// Health checks of this node.
+	targets       []target
+	paths         []path           // packet loss, by site
+	probed        []bool           // this node checks the target; by target
+	checks        checkCounts      // tell whether this node is isolated
+	failing       map[int]struct{} // targets whose last result is a failure
+	lastFailure   time.Time        // latest start of a series of failures
+	isolatedSince time.Time        // zero if this node is not isolated
+
+	// Votes of all nodes.
+	peers       []peer // by node, including this node
+	targetLists targetLists
+	voteExpiry  time.Time // no vote expires earlier
+
+	// Results of the votes. Only the voting sites depend on orders: a lost site does not vote.
+	targetHealth      []combinedHealth // by target
+	requirementHealth []combinedHealth // by requirement
+	votingSites       []bool           // by site; nil before the first count
+	votingSiteCount   int
+	quorum            bool // this node reaches more than half of the voting sites, including its own
+}
+
 // healthAt returns the health of an endpoint at one of its sites, by its checks and its routes.
 func (s *State) healthAt(at endpointAtSite) (policy.HealthState, time.Time) {
 	var h combinedHealth
@@ -65,12 +93,12 @@ func (h *combinedHealth) require(state policy.HealthState, since time.Time) {
 }
 
 // bestTargetHealth returns the health of the best of several targets.
-func (s *State) bestTargetHealth(targets []int) (policy.HealthState, time.Time) {
+func (h *health) bestTargetHealth(targets []int) (policy.HealthState, time.Time) {
 	best, since := policy.Down, time.Time{}
 	for _, i := range targets {
 		v := combinedHealth{}
 		if i >= 0 {
-			v = s.targetHealth[i]
+			v = h.targetHealth[i]
 		}
 		switch {
 		case v.state == best:
@@ -94,15 +122,15 @@ func worse(a, b policy.HealthState) policy.HealthState {
 // siteHealth returns the health of a site by its requirements. It is down if any is down and up if
 // all are up. If none of its nodes checks a requirement, it is up but not known: then only the checks
 // of its endpoints count.
-func (s *State) siteHealth(site int) combinedHealth {
-	h := combinedHealth{state: policy.Up}
-	for _, k := range s.ix.siteRequirements[site] {
-		if v := &s.requirementHealth[k]; v.known {
-			h.known = true
-			h.require(v.state, v.since)
+func (h *health) siteHealth(site int) combinedHealth {
+	combined := combinedHealth{state: policy.Up}
+	for _, k := range h.ix.siteRequirements[site] {
+		if v := &h.requirementHealth[k]; v.known {
+			combined.known = true
+			combined.require(v.state, v.since)
 		}
 	}
-	return h
+	return combined
 }
 
 // applyResults applies the results of this node's checks. It first determines whether any check
@@ -285,28 +313,28 @@ func (st *step) setIsolated(is bool) {
 }
 
 // loadHealth restores the health states from disk, unless they are too old.
-func (s *State) loadHealth(stored Stored, now time.Time) {
-	keep := s.rejoinAfter()
-	for _, h := range stored.Health {
-		i, ok := s.ix.targetOf[h.Target]
-		neverChecked := h.State == policy.Unknown && h.LastResult.IsZero()
-		if !ok || !s.probed[i] || neverChecked {
+func (h *health) loadHealth(stored Stored, now time.Time) {
+	keep := h.rejoinAfter()
+	for _, combined := range stored.Health {
+		i, ok := h.ix.targetOf[combined.Target]
+		neverChecked := combined.State == policy.Unknown && combined.LastResult.IsZero()
+		if !ok || !h.probed[i] || neverChecked {
 			continue
 		}
-		last := later(h.LastResult, stored.LastServed)
+		last := later(combined.LastResult, stored.LastServed)
 		if age := now.Sub(last); age >= 0 && age <= keep {
-			s.targets[i] = restoreTarget(h)
+			h.targets[i] = restoreTarget(combined)
 		}
 	}
-	s.resetOwnVote()
+	h.resetOwnVote()
 }
 
 // resetOwnVote sets this node's vote to the state of its targets.
-func (s *State) resetOwnVote() {
-	if s.ix.self < 0 {
+func (h *health) resetOwnVote() {
+	if h.ix.self < 0 {
 		return
 	}
-	for i := range s.targets {
-		s.peers[s.ix.self].states.set(i, s.targets[i].vote())
+	for i := range h.targets {
+		h.peers[h.ix.self].states.set(i, h.targets[i].vote())
 	}
 }

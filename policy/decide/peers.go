@@ -57,12 +57,12 @@ type targetLists struct {
 }
 
 // VoteTTL returns the time after which a vote expires.
-func (s *State) VoteTTL() time.Duration { return cmp.Or(s.ix.cfg.VoteTTL, defaultVoteTTL) }
+func (h *health) VoteTTL() time.Duration { return cmp.Or(h.ix.cfg.VoteTTL, defaultVoteTTL) }
 
 // TargetList returns the targets of this node's votes, in order. Peers with another configuration
 // request it.
-func (s *State) TargetList() (digest [32]byte, list []policy.TargetID) {
-	return s.ix.targetListDigest, slices.Clone(s.ix.targetList)
+func (h *health) TargetList() (digest [32]byte, list []policy.TargetID) {
+	return h.ix.targetListDigest, slices.Clone(h.ix.targetList)
 }
 
 // startPeers creates the peers of a new configuration. Nodes of the previous configuration keep
@@ -160,9 +160,9 @@ func (p *peer) countLastVote() {
 	p.counted = countedVote{p.vote.TargetList, p.vote.States, p.lastVoteAt}
 }
 
-func (s *State) knowsList(digest [32]byte) bool {
-	_, known := s.targetLists.known[digest]
-	return known || digest == s.ix.targetListDigest
+func (h *health) knowsList(digest [32]byte) bool {
+	_, known := h.targetLists.known[digest]
+	return known || digest == h.ix.targetListDigest
 }
 
 // requestTargetList requests the target list of a vote if it is unknown. It repeats the request,
@@ -179,21 +179,21 @@ func (st *step) requestTargetList(v Vote) {
 
 // mapStates returns the states of a vote in the order of this node's targets. They are unknown
 // until the target list of the vote has arrived.
-func (s *State) mapStates(v countedVote) States {
-	if v.list == s.ix.targetListDigest {
-		if want := len(s.ix.newStates()); len(v.states) != want { // the length does not match the target list
-			return s.ix.newStates()
+func (h *health) mapStates(v countedVote) States {
+	if v.list == h.ix.targetListDigest {
+		if want := len(h.ix.newStates()); len(v.states) != want { // the length does not match the target list
+			return h.ix.newStates()
 		}
 		return v.states
 	}
-	states := s.ix.newStates()
-	for i, places := range s.ix.counterparts(s.targetLists.known[v.list]) {
+	states := h.ix.newStates()
+	for i, places := range h.ix.counterparts(h.targetLists.known[v.list]) {
 		if agree(places, v.states.raw) {
 			states.set(i, v.states.raw(places[0]))
 		}
 	}
-	for place, id := range s.targetLists.known[v.list] {
-		if here, ok := s.ix.routePlace[id]; ok {
+	for place, id := range h.targetLists.known[v.list] {
+		if here, ok := h.ix.routePlace[id]; ok {
 			states.set(here, v.states.raw(place))
 		}
 	}
@@ -222,15 +222,15 @@ func (st *step) receiveTargetList(list []policy.TargetID) {
 }
 
 // dropUnusedLists deletes the target lists that no current vote uses.
-func (s *State) dropUnusedLists() {
+func (h *health) dropUnusedLists() {
 	named := map[[32]byte]bool{}
-	for n := range s.peers {
-		if s.peers[n].reachable && n != s.ix.self {
-			named[s.peers[n].vote.TargetList], named[s.peers[n].counted.list] = true, true
+	for n := range h.peers {
+		if h.peers[n].reachable && n != h.ix.self {
+			named[h.peers[n].vote.TargetList], named[h.peers[n].counted.list] = true, true
 		}
 	}
-	maps.DeleteFunc(s.targetLists.known, func(digest [32]byte, _ []policy.TargetID) bool { return !named[digest] })
-	maps.DeleteFunc(s.targetLists.requested, func(digest [32]byte, _ time.Time) bool { return !named[digest] })
+	maps.DeleteFunc(h.targetLists.known, func(digest [32]byte, _ []policy.TargetID) bool { return !named[digest] })
+	maps.DeleteFunc(h.targetLists.requested, func(digest [32]byte, _ time.Time) bool { return !named[digest] })
 }
 
 // expireVotes marks nodes as unreachable if their last vote has expired.
@@ -291,11 +291,11 @@ func (s *State) isReady(n int) bool {
 }
 
 // ReachableNodes returns the nodes whose last vote has not expired, and this node.
-func (s *State) ReachableNodes() []policy.NodeID {
+func (h *health) ReachableNodes() []policy.NodeID {
 	var list []policy.NodeID
-	for n := range s.peers {
-		if s.peers[n].reachable || n == s.ix.self {
-			list = append(list, s.ix.nodes[n].ID)
+	for n := range h.peers {
+		if h.peers[n].reachable || n == h.ix.self {
+			list = append(list, h.ix.nodes[n].ID)
 		}
 	}
 	return list

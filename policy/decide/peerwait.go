@@ -41,8 +41,8 @@ func (s *State) WaitingForPeers() string {
 	return "it started after more than " + words.Exact(s.rejoinAfter()) + " without serving, last at " + last
 }
 
-func (s *State) rejoinAfter() time.Duration {
-	return cmp.Or(s.ix.cfg.RejoinAfter, defaultRejoinAfter)
+func (h *health) rejoinAfter() time.Duration {
+	return cmp.Or(h.ix.cfg.RejoinAfter, defaultRejoinAfter)
 }
 
 // startPeerWait makes the node wait for peers if it has not served for too long. In a cluster with
@@ -69,12 +69,12 @@ func (st *step) markSynced(list []policy.NodeID) {
 }
 
 // unsyncedSites returns the voting sites that a waiting node has not exchanged entries with.
-func (s *State) unsyncedSites() []policy.SiteID {
+func (h *health) unsyncedSites() []policy.SiteID {
 	var list []policy.SiteID
-	for site, voting := range s.votingSites {
-		synced := site == s.ix.ownSite() || slices.ContainsFunc(s.ix.nodesOf[site], func(n int) bool { return s.peers[n].synced })
+	for site, voting := range h.votingSites {
+		synced := site == h.ix.ownSite() || slices.ContainsFunc(h.ix.nodesOf[site], func(n int) bool { return h.peers[n].synced })
 		if voting && !synced {
-			list = append(list, s.ix.sites[site].ID)
+			list = append(list, h.ix.sites[site].ID)
 		}
 	}
 	return list

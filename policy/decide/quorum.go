@@ -10,8 +10,8 @@ import (
 )
 
 // siteReachable reports whether a voting node of the site is reachable.
-func (s *State) siteReachable(site int) bool {
-	return slices.ContainsFunc(s.ix.voters[site], func(n int) bool { return s.peers[n].reachable })
+func (h *health) siteReachable(site int) bool {
+	return slices.ContainsFunc(h.ix.voters[site], func(n int) bool { return h.peers[n].reachable })
 }
 
 // isVotingSite reports whether a site has a node in the probe role and is not declared lost.
@@ -76,11 +76,11 @@ func (st *step) updateVotingSites() {
 }
 
 // quorumSize returns the smallest number of voting sites that is more than half of them.
-func (s *State) quorumSize() int { return s.votingSiteCount/2 + 1 }
+func (h *health) quorumSize() int { return h.votingSiteCount/2 + 1 }
 
 // countSites returns the number of voting sites for which a condition holds.
-func (s *State) countSites(holds func(site int) bool) (n int) {
-	for site, voting := range s.votingSites {
+func (h *health) countSites(holds func(site int) bool) (n int) {
+	for site, voting := range h.votingSites {
 		if voting && holds(site) {
 			n++
 		}
@@ -90,8 +90,8 @@ func (s *State) countSites(holds func(site int) bool) (n int) {
 
 // holdsAtQuorum reports whether a condition holds for more than half of the voting sites. Without
 // any voting site, it always does.
-func (s *State) holdsAtQuorum(holds func(site int) bool) bool {
-	return s.votingSiteCount == 0 || s.countSites(holds) >= s.quorumSize()
+func (h *health) holdsAtQuorum(holds func(site int) bool) bool {
+	return h.votingSiteCount == 0 || h.countSites(holds) >= h.quorumSize()
 }
 
 // updateQuorum determines whether this node reaches more than half of the voting sites, including
@@ -112,13 +112,13 @@ func (s *State) MakesMoves() bool { return s.quorum && s.peerWait == nil && !s.i
 
 // Reach reports whether this node reaches more than half of the voting sites, and returns the others.
 // Its answers then follow the moves, also if its own site does not vote.
-func (s *State) Reach() (quorum bool, unreachable []policy.SiteID) {
-	for site, voting := range s.votingSites {
-		if voting && !s.siteReachable(site) {
-			unreachable = append(unreachable, s.ix.sites[site].ID)
+func (h *health) Reach() (quorum bool, unreachable []policy.SiteID) {
+	for site, voting := range h.votingSites {
+		if voting && !h.siteReachable(site) {
+			unreachable = append(unreachable, h.ix.sites[site].ID)
 		}
 	}
-	return s.holdsAtQuorum(s.siteReachable), unreachable
+	return h.holdsAtQuorum(h.siteReachable), unreachable
 }
 
 // SharesAnswers reports whether more than half of the voting sites have a reachable node with the
@@ -141,15 +141,15 @@ type siteContact struct {
 }
 
 // votingContacts returns the state of all voting sites.
-func (s *State) votingContacts() []siteContact {
+func (h *health) votingContacts() []siteContact {
 	var list []siteContact
-	for site, voting := range s.votingSites {
+	for site, voting := range h.votingSites {
 		if !voting {
 			continue
 		}
 		st, reachable, connected := siteContact{site: site}, false, false
-		for _, n := range s.ix.voters[site] {
-			p := &s.peers[n]
+		for _, n := range h.ix.voters[site] {
+			p := &h.peers[n]
 			switch {
 			case !p.reachable:
 				st.unreachableSince = later(st.unreachableSince, p.lastSeen())

@@ -13,31 +13,13 @@ const defaultRejoinAfter = 10 * time.Minute
 
 // State is the decision state of a node. It is not safe for concurrent use.
 type State struct {
-	ix      *index
+	health
 	now     time.Time // of the current or last step
 	started time.Time
 
-	// Health checks of this node.
-	targets       []target
-	paths         []path           // packet loss, by site
-	probed        []bool           // this node checks the target; by target
-	checks        checkCounts      // tell whether this node is isolated
-	failing       map[int]struct{} // targets whose last result is a failure
-	lastFailure   time.Time        // latest start of a series of failures
-	isolatedSince time.Time        // zero if this node is not isolated
-
-	// Votes of all nodes, and the health that results from them.
-	peers             []peer // by node, including this node
-	targetLists       targetLists
-	voteExpiry        time.Time        // no vote expires earlier
-	targetHealth      []combinedHealth // by target
-	requirementHealth []combinedHealth // by requirement
-	routes            routeState
-	votingSites       []bool // by site; nil before the first count
-	votingSiteCount   int
-	quorum            bool      // this node reaches more than half of the voting sites, including its own
-	peerWait          *peerWait // nil if this node does not wait for peers
-	lastVote          Vote      // sent last by this node
+	routes   routeState
+	peerWait *peerWait // nil if this node does not wait for peers
+	lastVote Vote      // sent last by this node
 
 	// Entries, and the orders in force that result from them.
 	entries        map[policy.EntryKey]policy.Entry
@@ -109,7 +91,7 @@ func newState(cfg *policy.Config, now time.Time) *State {
 	s := &State{
 		entries: map[policy.EntryKey]policy.Entry{}, moves: map[string]*policy.Move{}, unreadable: map[string]uint64{}, now: now, started: now,
 		conflicts: map[policy.EntryKey][]conflict{}, endingOverrides: map[policy.Stamp]time.Time{}, orders: &orders{},
-		targetLists: targetLists{map[[32]byte][]policy.TargetID{}, map[[32]byte]time.Time{}}, reservedStamps: map[policy.EntryKey]policy.Stamp{},
+		health: health{targetLists: targetLists{map[[32]byte][]policy.TargetID{}, map[[32]byte]time.Time{}}}, reservedStamps: map[policy.EntryKey]policy.Stamp{},
 	}
 	s.useIndex(newIndex(cfg))
 	s.startPeers(nil, nil)

@@ -44,39 +44,39 @@ func (c *tally) add(v policy.HealthState) {
 // effectiveVote returns node n's vote on target i, or Unknown if it does not count. While the
 // target fails on this node, a down vote that arrived before the first failure does not count. It
 // may predate a link failure that also separates this node from the voter.
-func (s *State) effectiveVote(n, i int) policy.HealthState {
-	p := &s.peers[n]
+func (h *health) effectiveVote(n, i int) policy.HealthState {
+	p := &h.peers[n]
 	if !p.reachable || p.vote.Isolated {
 		return policy.Unknown
 	}
 	v := p.states.raw(i)
-	if n == s.ix.self {
+	if n == h.ix.self {
 		return v
 	}
-	if failed := s.targets[i].failingSince; v == policy.Down && !failed.IsZero() && p.lastVoteAt.Before(failed) {
+	if failed := h.targets[i].failingSince; v == policy.Down && !failed.IsZero() && p.lastVoteAt.Before(failed) {
 		return policy.Unknown
 	}
 	return v
 }
 
 // siteVotes counts the votes of a site's nodes on target i.
-func (s *State) siteVotes(site, i int) tally {
+func (h *health) siteVotes(site, i int) tally {
 	var c tally
-	for _, n := range s.ix.voters[site] {
-		c.add(s.effectiveVote(n, i))
+	for _, n := range h.ix.voters[site] {
+		c.add(h.effectiveVote(n, i))
 	}
 	return c
 }
 
 // quorumHealth returns the health of target i for more than half of the voting sites, or Unknown if
 // there is no such majority.
-func (s *State) quorumHealth(i int) policy.HealthState {
+func (h *health) quorumHealth(i int) policy.HealthState {
 	up, down := 0, 0
-	for site, voting := range s.votingSites {
+	for site, voting := range h.votingSites {
 		if !voting {
 			continue
 		}
-		switch s.siteVotes(site, i).majority() {
+		switch h.siteVotes(site, i).majority() {
 		case policy.Up:
 			up++
 		case policy.Down:
@@ -84,9 +84,9 @@ func (s *State) quorumHealth(i int) policy.HealthState {
 		}
 	}
 	switch {
-	case up >= s.quorumSize():
+	case up >= h.quorumSize():
 		return policy.Up
-	case down >= s.quorumSize():
+	case down >= h.quorumSize():
 		return policy.Down
 	}
 	return policy.Unknown
@@ -94,10 +94,10 @@ func (s *State) quorumHealth(i int) policy.HealthState {
 
 // requirementVote returns the health of a requirement by the votes of the site's own nodes. It
 // reports false if none of them checks it.
-func (s *State) requirementVote(k int) (policy.HealthState, bool) {
-	n := s.ix.requirements[k]
-	c := s.siteVotes(n.site, n.target)
-	if n.site == s.ix.ownSite() && !s.isolatedSince.IsZero() && s.peers[s.ix.self].states.raw(n.target) == unsure {
+func (h *health) requirementVote(k int) (policy.HealthState, bool) {
+	n := h.ix.requirements[k]
+	c := h.siteVotes(n.site, n.target)
+	if n.site == h.ix.ownSite() && !h.isolatedSince.IsZero() && h.peers[h.ix.self].states.raw(n.target) == unsure {
 		c.unsure++ // it checks the requirement, but is isolated
 	}
 	return c.majority(), c.up+c.down+c.unsure > 0
@@ -207,13 +207,13 @@ func (st *step) recountFailing(p *peer) {
 
 // voteSummary lists the sites that vote a target down or up. A node without peers returns the
 // reason of its last check.
-func (s *State) voteSummary(i int) string {
-	if s.ix.singleVoter {
-		return s.targets[i].reason
+func (h *health) voteSummary(i int) string {
+	if h.ix.singleVoter {
+		return h.targets[i].reason
 	}
 	var up, down []string
-	for site := range s.ix.sites {
-		switch name := string(s.ix.sites[site].ID); s.siteVotes(site, i).majority() {
+	for site := range h.ix.sites {
+		switch name := string(h.ix.sites[site].ID); h.siteVotes(site, i).majority() {
 		case policy.Up:
 			up = append(up, name)
 		case policy.Down:
@@ -235,27 +235,27 @@ func (s *State) voteSummary(i int) string {
 
 // targetReason returns the reason why a target is down: from this node's check if that has a
 // reason, otherwise from a peer.
-func (s *State) targetReason(i int) string {
-	if t := &s.targets[i]; t.reason != "" && (t.state == policy.Down || s.ix.singleVoter) {
+func (h *health) targetReason(i int) string {
+	if t := &h.targets[i]; t.reason != "" && (t.state == policy.Down || h.ix.singleVoter) {
 		return t.reason
 	}
-	if reason := s.peerReason(i); reason != "" {
+	if reason := h.peerReason(i); reason != "" {
 		return reason
 	}
-	return s.voteSummary(i)
+	return h.voteSummary(i)
 }
 
 // peerReason returns the reason of a reachable node that votes a target down, or "".
-func (s *State) peerReason(i int) string {
-	id := s.ix.targets[i].ID
-	for n := range s.peers {
-		p := &s.peers[n]
-		if n == s.ix.self || !p.reachable || p.states.At(i) != policy.Down {
+func (h *health) peerReason(i int) string {
+	id := h.ix.targets[i].ID
+	for n := range h.peers {
+		p := &h.peers[n]
+		if n == h.ix.self || !p.reachable || p.states.At(i) != policy.Down {
 			continue
 		}
 		for _, r := range p.reasons {
 			if r.Target == id && r.State == policy.Down && r.Text != "" {
-				return r.Text + ", says " + string(s.ix.nodes[n].ID)
+				return r.Text + ", says " + string(h.ix.nodes[n].ID)
 			}
 		}
 	}
