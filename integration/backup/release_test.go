@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,7 +20,7 @@ import (
 )
 
 // TestDataOfReleases starts this program on the configuration, the data folders and the stores that
-// each release has left. CONTRIBUTING.md says how they are recorded.
+// each release has left, and the commit cf52b079 before them. CONTRIBUTING.md says how they are recorded.
 func TestDataOfReleases(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
@@ -123,6 +124,30 @@ func (c *releaseCluster) expectRestores() {
 	if got := stock.sql("SELECT GROUP_CONCAT(v ORDER BY v) FROM stock.t"); got != "1,2" {
 		c.t.Errorf("found the rows %q, expected 1 from the base backup and 2 from the log", got)
 	}
+	c.expectPostgreSQL()
+}
+
+// expectPostgreSQL restores the database orders. Only a server of the recorded major version can read its rows.
+func (c *releaseCluster) expectPostgreSQL() {
+	orders := newPostgreSQL(c.t)
+	out, err := c.a.Run("restore", "orders", "--to", orders.dir+"/new/data", "--config", "pharos.yaml")
+	_, start, found := strings.Cut(out, "when it has recovered:\n")
+	if err != nil || !found || !strings.Contains(out, "The log is complete to ") {
+		c.t.Fatalf("%v: %s", err, out)
+	}
+	recorded, err := os.ReadFile(orders.dir + "/new/data/PG_VERSION")
+	installed, errInstalled := exec.Command(postgresBin(c.t)+"postgres", "--version").Output()
+	if err := errors.Join(err, errInstalled); err != nil {
+		c.t.Fatal(err)
+	}
+	if !strings.Contains(string(installed), ") "+strings.TrimSpace(string(recorded))+".") {
+		c.t.Logf("the backup is of PostgreSQL %s, so %s can't start on it", bytes.TrimSpace(recorded), bytes.TrimSpace(installed))
+		return
+	}
+	orders.operate(start)
+	if got := orders.sql("SELECT string_agg(v::text, ',' ORDER BY v) FROM stock.t"); got != "1,2" {
+		c.t.Errorf("found the rows %q in PostgreSQL, expected 1 from the base backup and 2 from the log", got)
+	}
 }
 
 // expectState starts one node alone, so that all its knowledge is from its own folder. The records
@@ -178,16 +203,18 @@ func (c *releaseCluster) expectWork() {
 
 // recordRelease works with a new cluster, and returns the archive of its files.
 func recordRelease(t *testing.T) []byte {
-	c, stock := newReleaseCluster(t), createMariaDB(t)
+	c, stock, orders := newReleaseCluster(t), createMariaDB(t), createPostgreSQL(t)
+	orders.sql("INSERT INTO stock.t (v) VALUES (1)")
 	stock.sql("INSERT INTO stock.t (v) VALUES (1)")
 	stock.sql("TRUNCATE mysql.help_topic; TRUNCATE mysql.help_relation; TRUNCATE mysql.help_keyword") // most of a dump
 	testkit.WriteFiles(t, c.dir, releaseFiles(t))
-	testkit.WriteFiles(t, c.dir, map[string]string{"stock.dsn": stock.dsn("pharos_backup:change-me")})
+	testkit.WriteFiles(t, c.dir, map[string]string{"stock.dsn": stock.dsn("pharos_backup:change-me"), "orders.dsn": orders.dsn()})
 	nodes := []*testkit.Node{c.a, c.b, c.r}
 	for _, n := range nodes {
 		n.Start()
 	}
-	c.await(c.a, "replication status", `^photos .* in sync`, `^vms .* in sync`, `^stock .* in sync`)
+	c.await(c.a, "replication status", `^photos .* in sync`, `^vms .* in sync`, `^stock .* in sync`, `^orders .* in sync`)
+	orders.sql("INSERT INTO stock.t (v) VALUES (2)")
 	stock.sql("INSERT INTO stock.t (v) VALUES (2)")
 	inserted := time.Now()
 	testkit.WriteFiles(t, c.dir, map[string]string{"images/disk.raw": "second state"})
@@ -202,7 +229,7 @@ func recordRelease(t *testing.T) []byte {
 	c.await(c.r, "audit list --kind order", `recorded-drain`)
 	testkit.Until(t, "the second row in the store", func() bool {
 		all, err := (&node{Node: c.a}).status()
-		return err == nil && all["stock"].CompleteTo.After(inserted)
+		return err == nil && all["stock"].CompleteTo.After(inserted) && all["orders"].CompleteTo.After(inserted)
 	})
 	if t.Failed() {
 		t.FailNow() // or the archive would be kept
@@ -210,7 +237,7 @@ func recordRelease(t *testing.T) []byte {
 	for _, n := range nodes {
 		n.Stop(testkit.Timeout)
 	}
-	testkit.WriteFiles(t, c.dir, map[string]string{"stock.dsn": "pharos_backup:change-me@tcp(127.0.0.1:3306)/"})
+	testkit.WriteFiles(t, c.dir, map[string]string{"stock.dsn": "pharos_backup:change-me@tcp(127.0.0.1:3306)/", "orders.dsn": "host=127.0.0.1 user=pharos_backup"})
 	return c.tar("--sort=name", "-c", ".")
 }
 

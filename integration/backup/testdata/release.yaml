@@ -28,9 +28,11 @@ stores:
   vault: {dir: stores/vault, shared: true}
 databases:
   stock: {engine: mariadb, members: [{site: city-a, dsn_file: stock.dsn, backup_dsn_file: stock.dsn}]}
+  orders: {engine: postgresql, members: [{site: city-a, dsn_file: orders.dsn, backup_dsn_file: orders.dsn}]}
 datasets:
   photos: {from: city-a/photos/, to: remote, deletes: propagate}
   vms: {from: {node: edge-a, path: images}, to: vault, retention: {last: 10}}
   stock: {from: {database: stock}, to: vault, incremental: daily}
+  orders: {from: {database: orders}, to: vault, incremental: daily}
 plans:
   to-remote: {from: [city-a, city-b], to: remote, services: [shop], datasets: [photos]}
