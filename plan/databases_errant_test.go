@@ -143,7 +143,7 @@ func TestUnsearchedSources(t *testing.T) {
 		run.State, run.Searched = tt.state, tt.searched
 		run.Steps = []StepRecord{{Step: StepPromote, Result: "ok"}}
 		all := records{runs: []Run{run}, primaries: map[string]replicaset.Primary{"orders": {Site: "city-a", Run: run.ID, Replaced: tt.replaced}}}
-		if found := all.runEffect("orders", "").Unsearched; !slices.Equal(found, tt.want) {
+		if found := all.runActivity("orders", "").Unsearched; !slices.Equal(found, tt.want) {
 			t.Errorf("%s: found %q, expected %q", name, found, tt.want)
 		}
 	}

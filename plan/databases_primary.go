@@ -112,40 +112,40 @@ func (r *Runner) PromotionAdvice(ctx context.Context, name string, primaries []s
 	return text + ". Otherwise, stop this server, and set it up as a new replica"
 }
 
-// RunEffect returns the effect on a database of the runs among the stored entries. It is replicaset.Cluster.RunEffect.
-func (r *Runner) RunEffect(entries []policy.Entry, database, holder string) replicaset.RunEffect {
-	return r.cluster.decoded.records(entries).runEffect(database, holder)
+// RunActivity describes the runs of a database among the stored entries. It is replicaset.Cluster.RunActivity.
+func (r *Runner) RunActivity(entries []policy.Entry, database, holder string) replicaset.RunActivity {
+	return r.cluster.decoded.records(entries).runActivity(database, holder)
 }
 
-func (r records) runEffect(database, holder string) (effect replicaset.RunEffect) {
+func (r records) runActivity(database, holder string) (activity replicaset.RunActivity) {
 	hold := func(yields bool) {
-		effect.Yields = yields && (effect.Yields || !effect.Holds)
-		effect.Holds = true
+		activity.Yields = yields && (activity.Yields || !activity.Holds)
+		activity.Holds = true
 	}
 	for i := range r.runs {
 		if run := &r.runs[i]; !run.State.Final() && slices.Contains(run.Databases, database) {
-			effect.Run, effect.Blocks = run.ID, effect.Blocks || !run.promoted()
+			activity.Run, activity.Blocks = run.ID, activity.Blocks || !run.promoted()
 			if run.holds() && !run.stuck(time.Now()) { // a stuck rollback may wait for a lost primary
 				hold(run.yields())
-				effect.Chooses = effect.Chooses || !run.Planned() || len(run.Restores) > 0
+				activity.Chooses = activity.Chooses || !run.Planned() || len(run.Restores) > 0
 			}
 		}
 	}
 	if holder != "" && !r.released(holder) {
 		hold(true) // the hold never delays the replacement of a primary
 		if _, err := r.find(holder); err != nil {
-			effect.Unknown = holder
+			activity.Unknown = holder
 		}
 	}
 	last := r.primaries[database]
 	if run, err := r.find(last.Run); err == nil {
-		effect.Promoting, effect.RolledBack, effect.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
+		activity.Promoting, activity.RolledBack, activity.WithinPair = !run.promoted(), run.State == RolledBack || run.Reopened, run.switchesPair()
 		searched := slices.Contains(run.Searched, database) || run.restoresDatabase(database) // a restore compares before it installs
 		cutShort := run.State == Partial || run.State == Replaced && run.promoted()
 		if run.Planned() && cutShort && !searched { // a source that has become a replica needs no search
-			effect.Unsearched = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !slices.Contains(run.From, site) })
+			activity.Unsearched = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !slices.Contains(run.From, site) })
 		}
-		effect.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
+		activity.Keeps = slices.DeleteFunc(slices.Clone(last.Replaced), func(site policy.SiteID) bool { return !r.keeps(&run, Instance{database, site}) })
 	}
-	return effect
+	return activity
 }

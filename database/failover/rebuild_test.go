@@ -40,10 +40,10 @@ func (l *localRegisters) Commit(_ context.Context, c register.Change) (r registe
 
 // withoutRecords starts real programs.
 var withoutRecords = replicaset.Cluster{
-	Host:      replicaset.RealHost(),
-	Entries:   func(context.Context) ([]policy.Entry, error) { return nil, nil },
-	RunEffect: func([]policy.Entry, string, string) replicaset.RunEffect { return replicaset.RunEffect{} },
-	Get:       func(string) register.Register { return register.Register{} },
+	Host:        replicaset.RealHost(),
+	Entries:     func(context.Context) ([]policy.Entry, error) { return nil, nil },
+	RunActivity: func([]policy.Entry, string, string) replicaset.RunActivity { return replicaset.RunActivity{} },
+	Get:         func(string) register.Register { return register.Register{} },
 }
 
 // twoOwners returns two owners whose rebuild program appends its arguments to a file, and then runs a command.

@@ -314,8 +314,8 @@ func (p simProcess) store(_ context.Context, e policy.Entry, _ bool) error {
 	})
 }
 
-func (p simProcess) runEffect([]policy.Entry, string, string) (m replicaset.RunEffect) {
-	p.read(func() { m = replicaset.RunEffect{Holds: p.w.facts.held, Keeps: []policy.SiteID{p.w.kept}} })
+func (p simProcess) runActivity([]policy.Entry, string, string) (m replicaset.RunActivity) {
+	p.read(func() { m = replicaset.RunActivity{Holds: p.w.facts.held, Keeps: []policy.SiteID{p.w.kept}} })
 	return m
 }
 
@@ -323,7 +323,7 @@ func (p simProcess) cluster() Cluster {
 	w := p.w
 	return Cluster{
 		Registers: p,
-		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, RunEffect: p.runEffect, Get: p.Get, Commit: p.Commit},
+		Members:   replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.entries, Store: p.store, RunActivity: p.runActivity, Get: p.Get, Commit: p.Commit},
 		Leader: func() (leader policy.NodeID) {
 			p.read(func() {
 				if p.hasLeader() {

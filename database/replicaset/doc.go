@@ -2,7 +2,7 @@
 // which member is the primary. Both change the members through this package, and never call each other.
 //
 //   - Session and Member reach a server, and keep its lock alive.
-//   - Cluster reads and stores the record of the primary. Runs add one value to that record: RunEffect.
+//   - Cluster reads and stores the record of the primary. Runs add one value to that record: RunActivity.
 //   - Rejoin makes a member a replica, with SQL or with the rebuild program.
 //   - Guard fences the primaries that were replaced, and Publisher writes the roles that services follow.
 //

@@ -102,8 +102,8 @@ func (p Primary) MissingReplicas(db *database.Config) []policy.SiteID {
 	return slices.DeleteFunc(words.Unique(slices.Concat(p.Replaced, p.Diverged)), func(site policy.SiteID) bool { return db != nil && db.Member(site).RestoreOnly })
 }
 
-// RunEffect is the effect of the runs on one database.
-type RunEffect struct {
+// RunActivity describes the runs that concern one database.
+type RunActivity struct {
 	Run    string // that moves it, and has not ended; "" if there is none
 	Blocks bool   // such a run has not promoted its target. After that, it can wait for days
 	Holds  bool   // automatic claims are forbidden
@@ -126,7 +126,7 @@ type RunEffect struct {
 // Record has all that the cluster has stored about the members of a database.
 type Record struct {
 	Primary
-	Runs RunEffect
+	Runs RunActivity
 }
 
 // Held reports whether automatic claims are forbidden. That is the case during the move of a run, and until the
@@ -136,7 +136,7 @@ func (r Record) Held(db *database.Config) bool {
 }
 
 // FencesReverted reports whether the runs let voters fence a primary whose position went back.
-func (e RunEffect) FencesReverted() bool { return e.Yields || e.Holds && !e.Chooses }
+func (a RunActivity) FencesReverted() bool { return a.Yields || a.Holds && !a.Chooses }
 
 // Cluster has the functions of the node that the members need. All of them may be called concurrently.
 type Cluster struct {
@@ -146,8 +146,8 @@ type Cluster struct {
 	// Store signs and stores an entry of this node. With everywhere it waits for all reachable nodes,
 	// and fails if any of them does not confirm.
 	Store func(ctx context.Context, e policy.Entry, everywhere bool) error
-	// RunEffect returns the effect on a database of the runs among the result of Entries. holder is the run in its hold, or "".
-	RunEffect func(entries []policy.Entry, database, holder string) RunEffect
+	// RunActivity describes the runs of a database among the result of Entries. holder is the run in its hold, or "".
+	RunActivity func(entries []policy.Entry, database, holder string) RunActivity
 	// Get returns this node's copy of a register, and Commit changes or reads it through Raft. register.Voter documents both.
 	Get    func(name string) register.Register
 	Commit func(context.Context, register.Change) (register.Register, error)
@@ -157,7 +157,7 @@ type Cluster struct {
 func (c Cluster) Read(ctx context.Context, name string) (Record, error) {
 	holder := c.Get(HoldName(name)).Holder
 	entries, err := c.Entries(ctx)
-	r := Record{Runs: c.RunEffect(entries, name, holder)}
+	r := Record{Runs: c.RunActivity(entries, name, holder)}
 	for _, e := range entries {
 		if e.Kind == policy.KindPrimary && e.Key == name {
 			r.Primary = DecodePrimary(e)

@@ -30,7 +30,7 @@ func TestDatabasePlans(t *testing.T) {
 		run := `{"id": "shop-1", "plan": "shop", "kind": "failover", "from": ["a"], "to": "b", "databases": ["orders"], "state": "` + state + `"}`
 		entries := []policy.Entry{{Kind: policy.KindRun, Key: "shop-1", Value: []byte(run)}}
 		plans := ordersPlan(entries)
-		members := replicaset.Cluster{RunEffect: plans.RunEffect, Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}
+		members := replicaset.Cluster{RunActivity: plans.RunActivity, Entries: func(context.Context) ([]policy.Entry, error) { return entries, nil }}
 		members.Get = new(promoter).get
 		if diff := cmp.Diff(lag.PlanState{Moving: moving, Blocking: moving, Promoted: promoted}, databasePlans(all, members, plans)["orders"]); diff != "" {
 			t.Errorf("the run is %s (-want +got):\n%s", state, diff)

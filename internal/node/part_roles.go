@@ -15,8 +15,8 @@ import (
 func (n *Node) memberCluster() replicaset.Cluster {
 	return replicaset.Cluster{
 		Host: replicaset.RealHost(), Entries: n.planEntries, Store: n.storeEntry,
-		RunEffect: func(entries []policy.Entry, database, holder string) replicaset.RunEffect {
-			return n.plans.RunEffect(entries, database, holder)
+		RunActivity: func(entries []policy.Entry, database, holder string) replicaset.RunActivity {
+			return n.plans.RunActivity(entries, database, holder)
 		},
 		Get: func(name string) register.Register { return n.promoter.get(name) },
 		Commit: func(ctx context.Context, c register.Change) (register.Register, error) {
