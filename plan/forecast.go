@@ -219,6 +219,9 @@ func (r *Runner) runToServices(ctx context.Context, p Plan, status policy.Status
 		x := r.dryExecution(p, &run)
 		defer x.close()
 		leftBehind := func(d replication.Dataset) bool {
+			if d.Service != "" {
+				return false // it follows its service without a run
+			}
 			source, _ := (&datasets{execution: x}).source(ctx, d) // the dry run reports an error
 			return slices.Contains(run.From, source) && metro(status, source) != metro(status, run.To)
 		}

@@ -116,3 +116,20 @@ func TestAlarmMovesFilesToTheirServices(t *testing.T) {
 		})
 	}
 }
+
+// Such files return by themselves, as after the end of an override.
+func TestNoRunMovesFilesThatFollowAService(t *testing.T) {
+	prepare := func(w *world) { w.plan.Databases, w.files.source = nil, "remote" }
+	simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+		console, p := w.console(), w.plan
+		status, _ := console.cluster.State(ctx)
+		p.Datasets = slices.Clone(p.Datasets)
+		for i := range p.Datasets {
+			p.Datasets[i].Service = "shop"
+		}
+		r := New(Config{Plans: []Plan{p}}, console.cluster, slog.New(slog.DiscardHandler))
+		if found := r.runToServices(ctx, p, status); found != nil {
+			t.Errorf("found %+v, expected no run", found)
+		}
+	})
+}
