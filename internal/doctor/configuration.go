@@ -2,11 +2,14 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/node"
+	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 func (d *doctor) configuration() {
@@ -38,6 +41,11 @@ func (d *doctor) reload(ctx context.Context) (found []Finding) {
 	path, err := filepath.Abs(d.Settings.Path)
 	if err == nil {
 		diff, err = d.Node.Diff(ctx, path)
+	}
+	if rejected, is := errors.AsType[*api.Error](err); is && len(rejected.Problems) > 0 {
+		return words.Each(rejected.Problems, func(p policy.Problem) Finding {
+			return failed(p, "correct it, or let the node read that file: see docs/sandbox.md").of("reload")
+		})
 	}
 	if err != nil {
 		return []Finding{notTested(err, "run pharos check --diff").of("reload")}

@@ -30,3 +30,13 @@ func TestChangeThatNeedsARestartFails(t *testing.T) {
 	f.write("pharos.yaml", single("probe, plan"))
 	expect(t, in, "configuration", userRow, validRow, row{"reload", Failed, "...restart...", "correct it, or restart the node ..."})
 }
+
+// The sandbox of a node can hide a file that doctor reads. Here, the file changes after doctor has read it.
+func TestFilesThatTheNodeRejectsFail(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	f.write("pharos.yaml", single("probe"))
+	in := f.start("a")
+	f.write("pharos.yaml", single("probe")+"\nunknown: 1\n")
+	expect(t, in, "configuration", userRow, validRow, row{"reload", Failed, "...unknown...", "correct it, or let the node read ..."})
+}
