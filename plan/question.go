@@ -268,9 +268,9 @@ func GoalText(objective string, result, goal time.Duration) string {
 // covers reports whether the confirmation of q answers a later question too.
 func (q Question) covers(later Question) bool {
 	sameInstance := func(a, b Statement) bool { return a.Instance == b.Instance }
-	sameGroup := later.Group == "" || later.Group == q.Group
+	groupCovered := later.Group == "" || later.Group == q.Group
 	lossesCovered := coverAll(q.Losses, later.Losses, policy.Loss.Covers) && subset(later.Lost, q.Lost)
-	return lossesCovered && coverAll(q.Statements, later.Statements, sameInstance) && sameGroup
+	return lossesCovered && coverAll(q.Statements, later.Statements, sameInstance) && groupCovered
 }
 
 // coverAll reports whether each later value is covered by a confirmed value.

@@ -117,8 +117,8 @@ func (m *Machine) RollBackAt(node policy.NodeID, now time.Time) {
 // inTheWay reports whether this owner must release its locks, because a node at the source may need them
 // for a rollback. Without quorum, this owner can neither promote nor open a server.
 func (r *Runner) inTheWay(ctx context.Context, m *Machine) bool {
-	blocksWrites := m.Planned() && !m.Blocked.IsZero() && !m.promoted()
-	if !blocksWrites || time.Since(m.Blocked) < m.rollbackAfter {
+	mayHaveFenced := m.Planned() && !m.Blocked.IsZero() && !m.promoted()
+	if !mayHaveFenced || time.Since(m.Blocked) < m.rollbackAfter {
 		return false
 	}
 	status, err := r.cluster.State(ctx)

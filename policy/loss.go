@@ -109,7 +109,9 @@ func (l Loss) Missed() bool { return l.Goal > 0 && l.Measured() > l.Goal }
 // The lag varies all the time, so only a lag that begins to miss the RPO counts.
 func (l Loss) Covers(later Loss) bool {
 	none := later.Known && later.AtMost == 0
-	grown := later.AtMost > l.AtMost || later.Since.Before(l.Since) || later.Missed() && !l.Missed()
-	same := later.Condition == l.Condition && slices.Equal(later.Sites, l.Sites)
-	return later.Object == l.Object && (none || same && !grown)
+	beginsToMiss := later.Missed() && !l.Missed()
+	grown := later.AtMost > l.AtMost || later.Since.Before(l.Since) || beginsToMiss
+	sameCause := later.Condition == l.Condition && slices.Equal(later.Sites, l.Sites)
+	confirmed := sameCause && !grown
+	return later.Object == l.Object && (none || confirmed)
 }

@@ -190,8 +190,8 @@ func (o Overview) causes() []Obstacle {
 		switch b.Reason {
 		case NotInSyncLately, NeverInSync:
 			dataDiffers := o.obstacle(Diverged) != nil || o.obstacle(RunsAlone) != nil
-			memberMissing := o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
-			return dataDiffers || memberMissing
+			noReplication := o.obstacle(ReplicaDown) != nil || o.obstacle(OtherMetro) != nil
+			return dataDiffers || noReplication
 		case FewVoters:
 			return o.obstacle(RunsAlone) != nil || o.obstacle(ReplicaDown) != nil || o.obstacle(NoMajority) != nil
 		case RunsAlone: // a plan has claimed a site outside the pair

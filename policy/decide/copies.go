@@ -36,7 +36,9 @@ func (s *State) staleCopies(list []policy.Copy, moved time.Time) (stale []string
 	for _, c := range list {
 		e := s.entries[policy.EntryKey{Kind: policy.KindCopy, Key: c.Key()}]
 		v, ok := decodeValue[policy.CopyState](e)
-		if ok && !e.Deleted && v.From == c.From && !v.CompleteTo.Before(moved) && s.now.Before(v.Until) {
+		known := ok && !e.Deleted && v.From == c.From
+		recent := !v.CompleteTo.Before(moved) && s.now.Before(v.Until)
+		if known && recent {
 			expires = sooner(expires, v.Until)
 		} else {
 			stale = append(stale, c.Dataset)

@@ -96,7 +96,8 @@ func (st *step) applyEntries(list []policy.Entry, given bool) {
 			orderKinds[e.Kind].merged(st, e, given)
 		}
 		st.ordersChanged = true
-		ends = ends || e.Kind == policy.KindActiveMetro || e.Kind == policy.KindOverride || e.Kind == policy.KindOverrideEnd
+		endsChain := e.Kind == policy.KindActiveMetro || e.Kind == policy.KindOverride || e.Kind == policy.KindOverrideEnd
+		ends = ends || endsChain
 	}
 	if ends {
 		st.dropObsolete(false)
@@ -203,7 +204,8 @@ func (s *State) Obsolete(e policy.Entry) bool {
 		stamp, err := policy.ParseStamp(e.Key)
 		f, known := decodeValue[policy.OverrideEnd](e)
 		stored, ok := s.entries[policy.EntryKey{Kind: policy.KindOverride, Key: f.Override}]
-		return err == nil && known && ok && stored.Stamp.Compare(stamp) > 0
+		replaced := ok && stored.Stamp.Compare(stamp) > 0
+		return err == nil && known && replaced
 	}
 	return false
 }

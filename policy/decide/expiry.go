@@ -15,7 +15,9 @@ func (st *step) endExpiredOverrides() bool {
 	fell := false
 	st.overrideEndDue = time.Time{}
 	for _, v := range st.orders.overrides {
-		if st.expiry.doubt != "" || !v.Expired(st.now) || !st.MakesMoves() || v.inEffect() && st.endObstacle(v) != "" {
+		mayEnd := st.expiry.doubt == "" && v.Expired(st.now) && st.MakesMoves()
+		// An expiry must not move traffic to an answer that is not healthy.
+		if !mayEnd || v.inEffect() && st.endObstacle(v) != "" {
 			delete(st.endingOverrides, v.Stamp)
 			continue
 		}
