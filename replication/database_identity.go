@@ -22,7 +22,7 @@ func (m databaseMethod) replaces(base *dblog.BaseBackup, h backup.History, s Sta
 	continuesLog := !s.Base.IsZero() && s.Suspect == nil
 	known := slices.ContainsFunc(h.Good, func(p backup.Point) bool { return setUpOf(p.Server).Equal(installed) })
 	switch {
-	case good.Server == "": // there is no good backup to compare with
+	case good.Server == "": // there is no good backup, or it is from before 0.2.0 and names no server
 		return false
 	case base.Server == good.Server, continuesLog: // an upgrade changes the time of the setup
 		return false

@@ -236,11 +236,13 @@ func (l Log) Timelines(ctx context.Context, bases []Base, at time.Time) (Timelin
 				return nil, err
 			}
 			begun, err := l.begun(ctx, system, h, line, at)
-			if err != nil {
+			switch {
+			case err != nil:
 				return nil, err
-			}
-			if begun && !at.IsZero() && h.Since.After(at) {
+			case begun && !at.IsZero() && h.Since.After(at):
 				h.Since = at
+			case !begun && h.Since.IsZero(): // without a date, it would count for all times
+				continue
 			}
 			found[system] = append(found[system], datedLine{line, h.Since, h.Before})
 		}

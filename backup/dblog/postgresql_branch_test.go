@@ -60,3 +60,17 @@ func TestAncestor(t *testing.T) {
 		t.Errorf("found the abandoned base backup %d", got)
 	}
 }
+
+// A timeline whose date is lost must not count for earlier times: the former server had commits until then.
+func TestTimelineWithoutDateHasNotBegun(t *testing.T) {
+	const system = "00000000000000000001"
+	l, _, _ := newLog(t)
+	undated := history{timeline: 2, text: []byte("1\t0/3000000\tno recovery target specified\n")}
+	line := must(parseHistory(undated.text, undated.timeline))
+	if begun, err := l.begun(t.Context(), system, undated, line, time.Now()); begun || err != nil {
+		t.Errorf("found %t, %v for a timeline without a date and without commits", begun, err)
+	}
+	if begun, err := l.begun(t.Context(), system, undated, line, time.Time{}); !begun || err != nil {
+		t.Errorf("found %t, %v for the latest state", begun, err)
+	}
+}

@@ -57,7 +57,7 @@ type history struct {
 }
 
 // takeover dates the change to a timeline. Its commits can't: a restored server has some before it replaces the primary,
-// and may have none for long afterwards.
+// and may have none for long afterwards. It is zero if its pieces are lost, and after a rollback of the server.
 type takeover struct {
 	// Before is the end of the former log. Only a restored server has its time, until which the former server was the primary.
 	Before Mark      `json:"before"`
@@ -153,7 +153,8 @@ func (l Log) branches(ctx context.Context, system string, timeline int32, from u
 
 // begun reports whether the last timeline of a line had replaced the former timelines at a time. Zero is the latest time.
 func (l Log) begun(ctx context.Context, system string, h history, line []branch, at time.Time) (bool, error) {
-	if at.IsZero() || !h.Since.After(at) {
+	dated := !h.Since.IsZero() // otherwise, only its first commit tells
+	if at.IsZero() || dated && !h.Since.After(at) {
 		return true, nil
 	}
 	if len(line) < 2 || !at.After(h.Before.Time) {
