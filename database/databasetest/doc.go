@@ -1,4 +1,4 @@
-// Package databasetest has the servers of one database in memory, for the simulations of plan and promotion.
+// Package databasetest has the servers of one database in memory, for the simulations of plan and failover.
 //
 // The servers have the rules that database.Control documents, and that integration/databases checks with real
 // servers. They also share the blindness of real servers: positions are only numbers, and a replica accepts

@@ -99,7 +99,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.databasesPart,
 		n.rolesPart,
 		n.guardPart,
-		n.promotionPart, // before the plans, whose runs need the voter
+		n.failoverPart, // before the plans, whose runs need the voter
 		n.trialsPart,
 		n.planPart,
 		n.restorePart,

@@ -9,9 +9,9 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// failover returns a night with one order in each second from 23:59:50 on. The failover to remote loses the
+// nightWithFailover returns a night with one order in each second from 23:59:50 on. The failover to remote loses the
 // rows of the last five, from 00:00:05 to 00:00:09, and states a loss.
-func failover(stated policy.Loss) *Record {
+func nightWithFailover(stated policy.Loss) *Record {
 	start := time.Date(2026, 12, 17, 23, 59, 50, 0, time.UTC)
 	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
 	r := &Record{Rows: map[string]*History{"remote": {FirstSeen: map[int]time.Time{}}}, Files: map[string]*History{"remote": {}}}
@@ -49,7 +49,7 @@ func TestLossOfRun(t *testing.T) {
 		{policy.Loss{Condition: policy.LossSourceFailed, AtMost: s, Since: midnight, Failed: midnight.Add(10 * s)}, true},
 	} {
 		tt.stated.Object = "shopdb"
-		violations := failover(tt.stated).Violations()
+		violations := nightWithFailover(tt.stated).Violations()
 		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) != tt.violated {
 			t.Errorf("%+v: found %v, expected a violation: %t", tt.stated, violations, tt.violated)
 		}
@@ -57,7 +57,7 @@ func TestLossOfRun(t *testing.T) {
 }
 
 func TestPlannedRunLosesNothing(t *testing.T) {
-	r := failover(policy.Loss{})
+	r := nightWithFailover(policy.Loss{})
 	r.Runs[0].Kind, r.Runs[0].Confirmed = plan.Switchover, nil
 	if violations := r.Violations(); !slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) {
 		t.Errorf("found %v, expected %s", violations, LossRun)

@@ -40,8 +40,8 @@ type promoter struct {
 	stop    context.CancelFunc
 }
 
-// promotionPart fails databases over, if this node has the role plan. Other nodes only show the result.
-func (n *Node) promotionPart(b *builder) (part, error) {
+// failoverPart fails databases over, if this node has the role plan. Other nodes only show the result.
+func (n *Node) failoverPart(b *builder) (part, error) {
 	n.promoter = &promoter{
 		node: n, log: n.log.With("part", "promotion"), dataDir: b.settings.DataDir, cfg: b.settings.Failover, changed: make(chan struct{}, 1),
 	}
