@@ -43,7 +43,7 @@ func (h Host) firmwareFor(f Firmware, at Place) (_ Firmware, found bool) {
 		if !firmware.MatchString(path) { // it could be any file of the host
 			return slices.Contains(at.Allow, element) // see Needs.Files
 		}
-		return h.Resources == nil || slices.Contains(h.FirmwareFiles, path)
+		return h.Resources == nil || slices.Contains(h.FirmwareFiles, path) // a host that was not inspected may have it
 	}
 	if has(codeElement, f.Code) && (f.Template == "" || has(templateElement, f.Template)) {
 		return f, true

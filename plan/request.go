@@ -220,7 +220,6 @@ func (r *Runner) newRun(ctx context.Context, cfg Config, q Request) (*Plan, Run,
 	if len(run.Restores) > 0 || run.inPlace() {
 		run.Sequence = startAfterPromote(run.Sequence)
 	}
-	run.Sequence = q.withAsOf(run.Sequence)
 	if q.Database != "" {
 		run.withinPair(&plan.Databases[0])
 	}

@@ -154,7 +154,7 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 	if err != nil {
 		o := words.Failure("the backups can't be read", err).Until("see pharos replication status")
 		switch refused, named := errors.AsType[*replication.TimeError](err); {
-		case named && refused.Hidden() != nil && r.run.Kind != Failover: // only a failover has --as-of
+		case named && refused.Hidden() != nil && r.run.Kind != Failover: // only a restore, whose kind is Failover, has --as-of
 			o = words.NewObstacle(refused.Hidden().Error(), "replace the credentials, then run "+refused.Hidden().Command("replication repair"))
 		case named: // it ends with the nearest times
 			o = words.NewObstacle(words.OneLine(err.Error()), "")

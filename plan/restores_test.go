@@ -85,8 +85,7 @@ func TestRestoreAsOf(t *testing.T) {
 	}
 	w.expect(t, append(run.Confirmed[0].Consequences(), recordTexts(run)...),
 		"Warning: photos is a copy of objects, which has only its latest state: --as-of does not apply to it",
-		"uploads after 00:00:10 (its last recovery point before that time)",
-		"as-of ok: the stores are read as they were at 2000-01-01 00:00:15 UTC")
+		"uploads after 00:00:10 (its last recovery point before that time)")
 	if !run.knownSequence() {
 		t.Errorf("another node would not continue the steps %s", run.Sequence)
 	}

@@ -16,7 +16,6 @@ type Step string
 // The steps of runs.
 const (
 	StepCheck    Step = "check"    // both sides are ready
-	StepAsOf     Step = "as-of"    // the stores have the versions of an earlier time
 	StepStart    Step = "start"    // the load balancers at the target accept connections
 	StepPrepare  Step = "prepare"  // the target has caught up, and the old TTL has passed
 	StepFence    Step = "fence"    // no database outside the target accepts writes

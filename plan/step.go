@@ -32,7 +32,6 @@ type work struct {
 // steps has the code of all steps.
 var steps = map[Step]func(work) step{
 	StepCheck:    func(w work) step { return checkStep(w) },
-	StepAsOf:     func(w work) step { return asOfStep(w) },
 	StepStart:    func(w work) step { return startStep(w) },
 	StepPrepare:  func(w work) step { return prepareStep(w) },
 	StepFence:    func(w work) step { return fenceStep(w) },

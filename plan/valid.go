@@ -66,6 +66,6 @@ func (r *Run) knownSequence() bool {
 	if len(r.Restores) > 0 || r.inPlace() {
 		all = startAfterPromote(all)
 	}
-	ordered := slices.DeleteFunc(slices.Clone(r.withAsOf(all)), func(s Step) bool { return r.position(s) < 0 })
+	ordered := slices.DeleteFunc(slices.Clone(all), func(s Step) bool { return r.position(s) < 0 })
 	return slices.Equal(ordered, r.Sequence) && subset([]Step{StepCheck, StepFence, r.Step}, r.Sequence)
 }

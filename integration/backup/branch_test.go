@@ -87,7 +87,7 @@ func (b branches) storedAfterFence() {
 	fenced := time.Now()
 	testkit.Eventually(b.t, func() error {
 		var found replication.Restorable
-		err := json.Unmarshal([]byte(b.pharos("points", "stock", "-o", "json")), &found)
+		err := json.Unmarshal([]byte(b.must("backup", "list", "stock", "-o", "json")), &found)
 		if n := len(found.Ranges); n == 0 || !found.Ranges[n-1].To.After(fenced) {
 			return errors.Join(err, fmt.Errorf("found %v, want a time after %v", found.Ranges, fenced))
 		}

@@ -41,7 +41,7 @@ var stepMarks = map[string]string{"ok": "ok", "failed": "critical", "": "failove
 
 // stepGoals describe the steps that have no evidence yet.
 var stepGoals = map[plan.Step]string{
-	plan.StepCheck: "check both sides", plan.StepAsOf: "read former versions",
+	plan.StepCheck: "check both sides",
 	plan.StepStart: "start the load balancers at the target", plan.StepPrepare: "let the target catch up",
 	plan.StepFence: "block writes outside the target", plan.StepSync: "copy the last changes", plan.StepPromote: "accept writes at the target",
 	plan.StepVerify: "check the services at the target", plan.StepRedirect: "change the DNS answers", plan.StepProtect: "copy the data to the other sites",
