@@ -47,7 +47,8 @@ func (r *databases) mayReplace(ctx context.Context, m, primary *member) bool {
 		r.measureLoss(ctx, m, primary)
 		return true
 	}
-	if suspect := m.former || m.needsRebuild && m.Database.Engine.WritableReplicas; !suspect || m.Err != nil { // the member was compared before its rebuild stopped it
+	suspect := m.former || m.needsRebuild && m.Database.Engine.WritableReplicas
+	if !suspect || m.Err != nil { // the member was compared before its rebuild stopped it
 		return true
 	}
 	if m.former && r.run.without(m.instance()) { // its log has parted from that of the source before this run

@@ -209,7 +209,8 @@ func (m *Machine) begin(now time.Time) {
 func (m *Machine) rollbackAt() time.Time {
 	blocking := !m.Blocked.IsZero() && m.Promoting.IsZero()
 	limited := m.Planned() && m.rollbackAfter > 0
-	if active := m.State == Running || m.State == Paused; !active || !blocking || !limited {
+	active := m.State == Running || m.State == Paused
+	if !active || !blocking || !limited {
 		return time.Time{}
 	}
 	return m.Blocked.Add(m.rollbackAfter)

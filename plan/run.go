@@ -338,7 +338,8 @@ func (r *Run) Waiting(now time.Time) *StepRecord {
 	}
 	drillWaits := r.Kind == Drill && s != nil && s.Evidence != ""
 	unmet := r.State == Running && (r.Problem != "" || drillWaits)
-	if begun := s != nil && s.Result == ""; !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
+	begun := s != nil && s.Result == ""
+	if !unmet || !begun || now.Sub(s.Started) < 3*time.Second {
 		return nil
 	}
 	return s

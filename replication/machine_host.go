@@ -350,7 +350,8 @@ func (j *job) watchHost(ctx context.Context) {
 			twice = time.Now()
 		}
 		s := j.status()
-		if gone := w.strayed != "" || slices.Contains(w.with[machine.Moving], s.Machine.Host); gone && host == "" && !s.Machine.Left {
+		gone := w.strayed != "" || slices.Contains(w.with[machine.Moving], s.Machine.Host)
+		if gone && host == "" && !s.Machine.Left {
 			j.report(func(s *State) { s.Machine.Left = true })
 		}
 		found := host == j.cfg.Node

@@ -103,7 +103,8 @@ func (d dataDirectory) checkSpace(size int64) error {
 		return err
 	}
 	kind, free := uint32(disk.Type), disk.Bavail*uint64(disk.Bsize)
-	if compresses := kind == zfs || kind == unix.BTRFS_SUPER_MAGIC; !compresses && disk.Blocks > 0 && free < uint64(size) {
+	compresses := kind == zfs || kind == unix.BTRFS_SUPER_MAGIC
+	if !compresses && disk.Blocks > 0 && free < uint64(size) {
 		return fmt.Errorf("%s has %d MB free, and the base backup needs %d MB without its log", d.Name(), free/1e6, size/1e6)
 	}
 	return nil

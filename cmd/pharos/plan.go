@@ -374,7 +374,8 @@ func (a *app) abortRuns(ctx context.Context, c *api.Client, g plan.GroupRun, abo
 	}
 	followed := a.followRun(ctx, c, g.ID, answering)
 	g, err := c.Run(ctx, g.ID)
-	if undone := g.State == plan.RolledBack || g.State == plan.Rejected; err != nil || !undone {
+	undone := g.State == plan.RolledBack || g.State == plan.Rejected
+	if err != nil || !undone {
 		return followed
 	}
 	if a.output != "json" {

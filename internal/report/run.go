@@ -34,7 +34,8 @@ func decodeRun(e policy.Entry) (r run, err error) {
 		return r, nil
 	}
 	// Other nodes than its owner can only request a drill.
-	if begun := len(r.Steps) > 0 || r.Drill.Result != "" || r.State != plan.Running; begun {
+	begun := len(r.Steps) > 0 || r.Drill.Result != "" || r.State != plan.Running
+	if begun {
 		return r, fmt.Errorf("found the drill %s signed by %s, expected its node %s", r.ID, e.Stamp.Node, r.Owner)
 	}
 	return r, nil
@@ -150,7 +151,8 @@ func (r run) interrupts() bool {
 
 func (r run) outageResult() []Cell {
 	outage, description := r.outage()
-	if unproven := r.Diverted || r.step(plan.StepVerify).Result == "skipped"; unproven && !r.Moved.IsZero() {
+	unproven := r.Diverted || r.step(plan.StepVerify).Result == "skipped"
+	if unproven && !r.Moved.IsZero() {
 		description += ". It may have lasted longer: the run has not proven that all clients reached a healthy service"
 		if outage <= r.Outage.Goal {
 			outage = unknown

@@ -484,7 +484,8 @@ func (c *copier) part(ctx context.Context, source store.Object, growing bool, u 
 	}
 	reusable, needsSum := have.Size == p.Size && have.ETag != "", c.partSums.Load()
 	sum, err := have.ETag, error(nil)
-	if verify = verify || needsSum; needsSum || reusable && verify {
+	verify = verify || needsSum
+	if needsSum || reusable && verify {
 		if sum, err = read(discard); err != nil {
 			return p, err
 		}

@@ -412,7 +412,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	}
 	d, err := r.compare(ctx, p)
 	rel, foreign := unrelated, false
-	if mayDiffer := d != equal || r.verifies(p.key) || r.recent(p); err == nil && mayDiffer {
+	mayDiffer := d != equal || r.verifies(p.key) || r.recent(p)
+	if err == nil && mayDiffer {
 		switch rel, foreign, err = r.classify(ctx, p); {
 		case foreign, rel == newer, rel == concurrent:
 			d = different

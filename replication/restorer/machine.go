@@ -217,7 +217,8 @@ func (p *place) resumeMachine(ctx context.Context, want desired) error {
 			return err
 		}
 		_, err = h.Machine(j.Machine.Name)
-		if replaced := want.task.Run != "" && !j.isFor(want); defined || errors.Is(err, machine.ErrUnknown) && !replaced {
+		replaced := want.task.Run != "" && !j.isFor(want)
+		if defined || errors.Is(err, machine.ErrUnknown) && !replaced {
 			return p.installMachine(ctx, h)
 		}
 		return nil
