@@ -307,6 +307,9 @@ func (g GroupRun) Commands(c GroupCommand) (list []Command, err error) {
 			one.Question = &c.Questions[i].Question
 			one.SkipApprovals = c.SkipApprovals && one.Question.Terms != nil
 		}
+		if g.Single() != nil && one.Question == nil && len(c.Questions) > 0 { // an answer must not become a plain abort
+			return nil, refuse(ErrConflict, "found an answer for run %s, expected one for %s", c.Questions[0].Run, g.ID)
+		}
 		if g.Single() != nil { // Runner.Command decides: it also continues a run that is not paused, if its owner is lost
 			return []Command{one}, nil
 		}

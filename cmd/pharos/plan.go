@@ -362,11 +362,9 @@ func (a *app) abortRuns(ctx context.Context, c *api.Client, g plan.GroupRun, abo
 		}
 		return a.followDrill(ctx, c, g.ID, true)
 	}
-	// A run can reach its last step while the operator pastes the command for a rollback.
-	if run := g.Single(); run != nil && run.AbortCaution() != nil {
-		a.errPage().lines(run.AbortCaution())
-		if yes, _ := a.ask(ctx, bufio.NewReader(os.Stdin), g.ID, false); !yes { // no answer means no
-			return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", g.ID)
+	if run := g.Single(); run != nil { // a group leaves its runs in the last step alone
+		if err := a.confirmAbort(ctx, *run, bufio.NewReader(os.Stdin)); err != nil {
+			return err
 		}
 	}
 	if _, err := changeRuns(ctx, c, g, abort); err != nil {
@@ -380,6 +378,19 @@ func (a *app) abortRuns(ctx context.Context, c *api.Client, g plan.GroupRun, abo
 	}
 	if a.output != "json" {
 		a.page().linef("The %s was rolled back: %s did not move.", g.Verb(), g.Objects())
+	}
+	return nil
+}
+
+// confirmAbort returns an error unless an abort is a rollback, or the operator gives up the copies.
+// A run can reach its last step while the operator pastes the command for a rollback.
+func (a *app) confirmAbort(ctx context.Context, run plan.Run, answers *bufio.Reader) error {
+	if run.AbortCaution() == nil {
+		return nil
+	}
+	a.errPage().lines(run.AbortCaution())
+	if yes, _ := a.ask(ctx, answers, run.ID, false); !yes { // no answer means no
+		return fmt.Errorf("not confirmed, so run %s continues: see pharos plan status %[1]s", run.ID)
 	}
 	return nil
 }

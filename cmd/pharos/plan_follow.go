@@ -115,8 +115,8 @@ func (f *follower) attend(ctx context.Context, g plan.GroupRun) error {
 	return f.confirm(ctx, g)
 }
 
-// changeRuns sends a command, and returns the runs when their owners have read it. It does not wait for an owner that is
-// lost, or for approvals, which the owners only count.
+// changeRuns sends a command, and returns the runs when their owners have read it. It does not wait for approvals, which
+// the owners only count. After reviewTimeout, a group continues without a lost owner, and a single run has an error.
 func changeRuns(ctx context.Context, c *api.Client, before plan.GroupRun, command plan.GroupCommand) (plan.GroupRun, error) {
 	changed, err := c.CommandRuns(ctx, before.ID, command)
 	unread := func(now plan.Run) bool {
@@ -129,8 +129,14 @@ func changeRuns(ctx context.Context, c *api.Client, before plan.GroupRun, comman
 	}
 	for end := time.Now().Add(reviewTimeout); err == nil; supervise.Sleep(ctx, 100*time.Millisecond) {
 		var g plan.GroupRun
-		if g, err = c.Run(ctx, before.ID); err == nil && (!slices.ContainsFunc(g.Runs, unread) || time.Now().After(end)) {
+		g, err = c.Run(ctx, before.ID)
+		switch late := time.Now().After(end); {
+		case err != nil:
+		case !slices.ContainsFunc(g.Runs, unread), late && g.Single() == nil:
 			return g, nil
+		case late: // a further question would let its answer replace this command
+			err = fmt.Errorf("node %s has not read the command %s yet. It is stored, and takes effect when a node continues the run: see pharos plan status %s",
+				g.Single().Owner, command.Action, g.ID)
 		}
 	}
 	return before, err

@@ -64,7 +64,8 @@ func (s *state) runStep(g plan.GroupRun) stepData {
 	switch r := g.Single(); {
 	case len(g.Questions()) > 0:
 		d.Label, d.URL = "Confirm…", s.runURL(url.Values{paramRun: {g.ID}})
-	case r != nil && s.resumable(*r): // such a run of a group has a card of its own
+	case r != nil && s.resumable(*r), // such a run of a group has a card of its own
+		r != nil && r.AwaitsOwner() && r.State != plan.Requested: // it has all approvals, but its owner may be lost
 		d.Label, d.URL = "Resume…", s.runURL(url.Values{paramRun: {g.ID}, paramAction: {"resume"}})
 	default:
 		d.Command = "pharos plan status " + g.ID
