@@ -190,12 +190,11 @@ func (q Question) effects() []string {
 }
 
 // lossText describes a loss, such as "orders: all changes since 03:12:06. If the source …".
-func lossText(l policy.Loss) string { return l.Object + ": " + LostChanges(l) }
+func lossText(l policy.Loss) string { return l.Object + ": " + lostChanges(l) }
 
-// LostChanges describes a loss without its object, such as "all changes since 03:12:06". Its times are UTC.
-func LostChanges(l policy.Loss) string {
+func lostChanges(l policy.Loss) string {
 	if l.Rest != nil {
-		return fmt.Sprintf("%s. The target first catches up from the replica at %s. If that fails: %s", LostChanges(*l.Rest), l.Donor, LostChanges(l.Worst()))
+		return fmt.Sprintf("%s. The target first catches up from the replica at %s. If that fails: %s", lostChanges(*l.Rest), l.Donor, lostChanges(l.Worst()))
 	}
 	if after := restoredUntil(l); after != "" {
 		return "all changes " + after

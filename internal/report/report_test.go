@@ -166,7 +166,7 @@ func examples() []example {
 	return append(drillExamples(),
 		ofRun("failover", failover(),
 			"|Outage (RTO)|15m|5m29s from the first failed check at 2026-12-17 03:12:08 UTC, including a DNS TTL of 2s|met|",
-			"|Data loss (RPO) of orders|5s|all changes since 2026-12-17 03:12:06.", "that is at most 2s|met|", "that is at most 2m0s|missed|",
+			"|Data loss (RPO) of orders|5s|all changes since 2026-12-17 03:12:06 UTC.", "that is at most 2s|met|", "that is at most 2m|missed|",
 			"orders at city-a has transactions that remote lacks", "|cert:bob|orders at city-a accepts no writes",
 			"|2026-12-17 03:17:30 UTC|fence|ok|300ms|orders accepts no writes at city-a, city-b|"),
 		ofRun("switchover", switchover(), "|7s from the fence", "|Blocked writes|none|2s|", "|no loss|none was found. Files of photos", "|met for databases|"),
@@ -186,16 +186,16 @@ func examples() []example {
 		ofRun("restore", repair(),
 			"|Restore to|2026-12-17 02:12:00 UTC|", "|Datasets|photos, uploads, orders|", "|Blocked writes|none|2s|",
 			"|Outage (RTO)|1h|3h0m2s from the fence (no failure was detected before)", "TTL of 2s|missed|",
-			"|does not apply|all changes after 2026-12-17 02:12:00|-|",
+			"|does not apply|all changes since 2026-12-17 02:12:00 UTC, the chosen time|-|",
 			"|orders|vault|2026-12-17 01:12:00 UTC|2026-12-17 02:12:00 UTC|47.3 GB|in place. Last commit: 2026-12-17 02:11:59.8 UTC. Former data: /db.before. Warning: a gap|",
 			"|0 B|prepared, and not known to be in place|", "|cert:bob|Warning: photos has only its latest state|",
-			"(primary, but the server runs and answers: denied, the server must be stopped"),
+			"Last known role: primary. But the server ran, and answered: denied. The server had to be stopped"),
 		ofRun("rebuild", changed(failover(), func(r *plan.Run) {
 			r.Restores = []plan.Restore{choice("uploads", time.Time{}, time.Time{})}
 			r.Confirmed[0].Losses[1].Condition, r.Confirmed[0].Losses[1].Goal = policy.LossLastPoint, time.Hour
-		}), "(its last recovery point), at most 2m0s if the source accepted no writes after 03:12:08|met|", "|not chosen|-|-|not restored|"),
-		ofRun("losses", changed(failover(), withAllLosses), "its start is not known", "never measured|not known|", "of a later release|1m|unknown|not known|",
-			"|Data loss (RPO) of donated|5s|all changes since 2026-12-17 03:12:07."),
+		}), "the last recovery point. If the source accepted no writes after 2026-12-17 03:12:08 UTC, that is at most 2m|met|", "|not chosen|-|-|not restored|"),
+		ofRun("losses", changed(failover(), withAllLosses), "its start is not known", "never measured|not known|", "(of a later release)|not known|",
+			"|Data loss (RPO) of donated|5s|all changes since 2026-12-17 03:12:07 UTC"),
 	)
 }
 
@@ -260,6 +260,10 @@ func TestPageOfAGroup(t *testing.T) {
 	}
 	if v, err := Verify(page, []Signer{edgeR}); err != nil || !v.Verified || len(v.Entries) != 2 {
 		t.Errorf("found %+v, %v", v, err)
+	}
+	relabeled := bytes.Replace(page, []byte("group, cluster"), []byte("other, cluster"), 1)
+	if v, err := Verify(relabeled, []Signer{edgeR}); err != nil || v.Verified || len(v.Facts) == 0 {
+		t.Errorf("found %+v, %v for another label, expected the signed facts", v.Entries, err)
 	}
 	for _, other := range []record{records[0], runRecord(failover())} {
 		evidence.Entries[1] = sign(t, nil, other).Entries[0]

@@ -202,23 +202,6 @@ func (r run) plannedLoss() []Cell {
 	return []Cell{text("Data loss"), short("no loss"), text(loss + files), verdict(word)}
 }
 
-// lossResult compares a confirmed loss with its goal, which has a column of its own.
-func lossResult(l policy.Loss) []Cell {
-	objective, goal, measured := "Data loss (RPO) of "+l.Object, l.Goal, unknown
-	l.Goal, l.OtherDay = 0, true
-	switch l.Condition {
-	case policy.LossEarlierTime, policy.LossEarlierPoint:
-		return chosenResult(objective, plan.LostChanges(l))
-	case policy.LossSourceFailed, policy.LossIsPrimary, policy.LossPrimaryWorks, policy.LossServicesWork:
-		measured = l.Measured()
-	case policy.LossEndOfLog, policy.LossLastPoint:
-		if !l.Failed.IsZero() { // otherwise, the source may have accepted writes for any time
-			measured = l.Measured()
-		}
-	}
-	return result(objective, goal, measured, plan.LostChanges(l))
-}
-
 func (r run) steps() Section {
 	s := Section{Title: "Steps", Columns: []string{"Start", "Step", "Result", "Took", "Evidence"}}
 	for _, step := range r.Steps {
@@ -228,18 +211,6 @@ func (r run) steps() Section {
 	for _, name := range r.Sequence {
 		if r.step(name).Step == "" {
 			s.add(short("-"), short(name), verdict("not begun"), short("-"), text(""))
-		}
-	}
-	return s
-}
-
-// confirmations has the questions in the words that operators get.
-func (r run) confirmations() Section {
-	s := Section{Title: "Confirmations", Columns: []string{"Time", "Operator", "Confirmed"}}
-	for _, c := range r.Confirmed {
-		unchecked := words.Each(c.Statements, func(s plan.Statement) string { return s.String() + ". Pharos could not check this" })
-		for _, sentence := range append(c.Consequences(), unchecked...) {
-			s.add(short(utc(c.At)), text(c.Author), text(sentence))
 		}
 	}
 	return s

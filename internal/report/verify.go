@@ -67,6 +67,9 @@ func Verify(page []byte, signers []Signer) (Verification, error) {
 	if err != nil {
 		return Verification{}, err
 	}
+	if len(entries) > 1 { // the signed kind counts, and not the word in the page
+		evidence.Group = entries[1].Entry.Kind == policy.KindRun
+	}
 	sections, err := evidence.describe(entries)
 	if err != nil {
 		return Verification{}, err
