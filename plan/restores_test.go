@@ -89,9 +89,10 @@ func TestRestoreAsOf(t *testing.T) {
 	if !run.knownSequence() {
 		t.Errorf("another node would not continue the steps %s", run.Sequence)
 	}
-	run.AsOf = (time.Time{})
-	if run.knownSequence() {
-		t.Error("a node that ignores the time would continue the run")
+	for _, s := range run.Restores {
+		if s.AsOf.IsZero() || !s.AsOf.Equal(run.AsOf) {
+			t.Errorf("found the versions of %s at %v, expected %v", s.Dataset, s.AsOf, run.AsOf)
+		}
 	}
 }
 
