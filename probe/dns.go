@@ -34,7 +34,8 @@ func newDNSChecker(t Target) (*dnsChecker, error) {
 	c := &dnsChecker{d: d, addr: netip.AddrPortFrom(t.Address, d.Port)}
 	c.name = c.addr.String()
 	c.query.SetQuestion(dns.Fqdn(d.Name), dns.StringToType[strings.ToUpper(d.Type)])
-	c.query.RecursionDesired = false
+	// Clients set this flag. Without it, a resolver refuses, or hides its failure behind a referral.
+	c.query.RecursionDesired = true
 	c.query.SetEdns0(1232, false)
 	c.rcode = dns.StringToRcode[strings.ToUpper(cmp.Or(d.Rcode, "NOERROR"))]
 	var err error
@@ -146,12 +147,27 @@ func (c *dnsChecker) judge(reply *dns.Msg) result {
 	if reply.Rcode != c.rcode {
 		return refused(what, "")
 	}
+	if isReferral(reply) {
+		return refused(what, "it only refers to other servers")
+	}
 	for _, want := range c.answer {
 		if !contains(reply.Answer, want) {
 			return refused(what, "answer lacks "+rdata(want))
 		}
 	}
 	return success(what)
+}
+
+// isReferral reports whether a reply names other servers instead of answering. Unlike "no data",
+// it has NS records without an SOA record (RFC 2308 §2.2).
+func isReferral(reply *dns.Msg) bool {
+	if reply.Rcode != dns.RcodeSuccess || len(reply.Answer) > 0 {
+		return false
+	}
+	has := func(typ uint16) bool {
+		return slices.ContainsFunc(reply.Ns, func(rr dns.RR) bool { return rr.Header().Rrtype == typ })
+	}
+	return has(dns.TypeNS) && !has(dns.TypeSOA)
 }
 
 func contains(answer []dns.RR, want dns.RR) bool {

@@ -62,6 +62,13 @@ func TestDNS(t *testing.T) {
 	rcode := func(code int) dns.HandlerFunc {
 		return say(func(q *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(q, code) })
 	}
+	authority := func(records ...string) dns.HandlerFunc {
+		return say(func(q *dns.Msg) *dns.Msg {
+			m := answerWith(t, records...)(q)
+			m.Answer, m.Ns = nil, m.Answer
+			return m
+		})
+	}
 	for _, tc := range []struct {
 		name   string
 		server dns.HandlerFunc
@@ -72,6 +79,8 @@ func TestDNS(t *testing.T) {
 		{"over TCP", say(shop), DNS{Name: "www.shop.example", Type: "A", TCP: true}, expectation{policy.Success, `NOERROR from .*`}},
 		{"answers", say(shop), DNS{Name: "www.shop.example", Type: "a", Answer: []string{"203.0.113.20", "203.0.113.10"}}, expectation{policy.Success, `NOERROR from .*`}},
 		{"answer lacking", say(shop), DNS{Name: "www.shop.example", Type: "A", Answer: []string{"203.0.113.30"}}, expectation{policy.Refused, `NOERROR from .* after .*: answer lacks 203\.0\.113\.30`}},
+		{"referral", authority("shop.example. NS ns.other.example."), DNS{Name: "shop.example."}, expectation{policy.Refused, `NOERROR from .*: it only refers to other servers`}},
+		{"no data", authority("example. SOA ns h 1 2 3 4 5", "example. NS ns"), DNS{Name: "shop.example."}, expectation{policy.Success, `NOERROR from .*`}},
 		{"REFUSED", rcode(dns.RcodeRefused), DNS{Name: "shop.example."}, expectation{policy.Refused, `REFUSED from .*`}},
 		{"SERVFAIL", rcode(dns.RcodeServerFailure), DNS{Name: "shop.example."}, expectation{policy.Refused, `SERVFAIL from .*`}},
 		{"NXDOMAIN expected", rcode(dns.RcodeNameError), DNS{Name: "no.shop.example.", Rcode: "NXDOMAIN"}, expectation{policy.Success, `NXDOMAIN from .*`}},
