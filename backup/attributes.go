@@ -36,9 +36,16 @@ func (x xattr) equal(y xattr) bool {
 const accessACL = "system.posix_acl_access"
 
 func (a attributes) equal(b attributes) bool {
-	sameAccess := a.mode == b.mode && a.user == b.user && a.group == b.group
-	return sameAccess && a.modified.Equal(b.modified) &&
-		slices.EqualFunc(a.extended, b.extended, xattr.equal)
+	return a.sameAccess(b) && a.modified.Equal(b.modified) && slices.EqualFunc(a.extended, b.extended, xattr.equal)
+}
+
+// sameAccess reports whether only the time and the labels of the system can differ.
+func (a attributes) sameAccess(b attributes) bool {
+	own := func(list []xattr) []xattr {
+		return slices.DeleteFunc(slices.Clone(list), func(x xattr) bool { return isLabel(string(x.Name)) })
+	}
+	sameOwner := a.user == b.user && a.group == b.group
+	return sameOwner && a.mode == b.mode && slices.EqualFunc(own(a.extended), own(b.extended), xattr.equal)
 }
 
 // without returns the attributes without the extended ones of some names.

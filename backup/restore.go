@@ -27,6 +27,7 @@ type RestoreOptions struct {
 	// Prefix is the path of the only file or folder to restore, relative to the source. It keeps that path below To.
 	Prefix string
 	// Overwrite replaces files and links that have another content or type, and empty folders.
+	// It also gives existing files and folders the owner and the rights of the recovery point.
 	Overwrite bool
 	// Without names extended attributes that are not restored.
 	Without []string
@@ -36,7 +37,7 @@ type RestoreOptions struct {
 type Restored struct {
 	Files     int64     `json:"files"`             // written
 	Present   int64     `json:"present"`           // already there, with the right content
-	Conflicts []string  `json:"conflicts"`         // files of the same name that differ or can't be read, which were kept
+	Conflicts []string  `json:"conflicts"`         // entries of the same name that differ or can't be read, which were kept
 	Damaged   []string  `json:"damaged,omitempty"` // files and folders of which parts are lost
 	Failed    []Failure `json:"failed,omitempty"`  // files and folders that could not be written
 	Inexact   []Failure `json:"inexact,omitempty"` // restored, but without their owner or another attribute
@@ -287,8 +288,7 @@ func (r *restore) enter(f file) bool {
 	}
 	if err == nil {
 		err = r.root.with(f.path, func(h handle) error {
-			r.prepare(h, f, made)
-			return nil
+			return r.prepare(h, f, made)
 		})
 	}
 	if err != nil {
@@ -301,7 +301,7 @@ func (r *restore) enter(f file) bool {
 // makeFolder reports whether the folder is new.
 func (r *restore) makeFolder(at string) (made bool, err error) {
 	err = r.root.in(at, func(parent handle, name string) error {
-		err := unix.Mkdirat(parent.fd(), name, 0o700)
+		err := unix.Mkdirat(parent.fd(), name, unix.S_ISVTX|0o700) // see unfinished
 		if made = err == nil; err != unix.EEXIST {
 			return err
 		}
@@ -316,39 +316,73 @@ func (r *restore) makeFolder(at string) (made bool, err error) {
 			return err
 		}
 		made = true
-		return unix.Mkdirat(parent.fd(), name, 0o700)
+		return unix.Mkdirat(parent.fd(), name, unix.S_ISVTX|0o700)
 	})
 	return made, err
 }
 
 // prepare readies a folder for its files. If that fails, so do the files or finish, which report it.
-func (r *restore) prepare(h handle, f file, made bool) {
+// It returns errOpenFolder if the files must not be written there.
+func (r *restore) prepare(h handle, f file, made bool) error {
 	wanted := r.hasFolder() && within(f.path, r.Prefix)
-	onTheWay := !wanted && r.hasFolder() // it only leads to the wanted files
-	now, err := h.Stat()
+	now, err := h.describe()
 	existed := !made && err == nil
+	adopted := wanted && (made || unfinished(now.mode) || f.path == "." && isEmpty(h))
+	kept := wanted && !adopted && !r.Overwrite && !now.sameAccess(f.without(r.Without))
+	// The modes of the files may rely on the rights that their folder had.
+	narrowed := now.mode&(f.mode|^fs.ModePerm) | 0o700
 	switch {
-	case wanted && existed:
-		// It loses the rights that it will not have at the end, because the modes of its files may rely on that.
-		_ = os.Chmod(h.path(), now.Mode()&(f.mode|^fs.ModePerm)|0o700)
-	case onTheWay && existed && unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES:
-		// An earlier restore of another path can have made it read-only. Only its owner can lift that, until the end.
-		if own, err := h.describe(); err == nil && own.user == os.Geteuid() && os.Chmod(h.path(), own.mode|0o700) == nil {
-			own.path = f.path
-			r.folders = append(r.folders, own)
-		}
-	case onTheWay && made:
+	case kept && now.mode&^f.mode&othersRead != 0:
+		return errOpenFolder
+	case kept:
+		r.fail(f.path, errConflict)
+		r.makeWritable(h, f.path, now)
+	case adopted:
+		_ = os.Chmod(h.path(), narrowed&^othersWrite|fs.ModeSticky)
+	case wanted:
+		_ = os.Chmod(h.path(), narrowed)
+	case r.hasFolder() && existed: // it only leads to the wanted files
+		r.makeWritable(h, f.path, now)
+	case r.hasFolder() && made:
 		// If the restore is interrupted, the next one takes it for a folder of the operator, and leaves it as it is.
 		open := f.attributes
 		open.mode |= 0o700
 		_ = h.set(open)
 	}
-	if wanted || made && r.hasFolder() {
+	if wanted && !kept || made && r.hasFolder() {
 		r.folders = append(r.folders, f)
 	}
 	r.noteVolume(h)
 	if r.alone && (!made || r.single) {
 		removeTemporaries(h)
+	}
+	return nil
+}
+
+// The rights of the group and of all other users in a folder.
+const (
+	othersRead  fs.FileMode = 0o055
+	othersWrite fs.FileMode = 0o022
+)
+
+var errOpenFolder = errors.New("more users can read this folder than at the time of the backup: name a new folder, or add --overwrite")
+
+// unfinished reports whether a folder has the mark of an interrupted restore. That is the sticky bit,
+// which has no other use in a folder to which only its owner can write.
+func unfinished(mode fs.FileMode) bool { return mode&fs.ModeSticky != 0 && mode&othersWrite == 0 }
+
+// isEmpty reports whether a folder has no entries but those of a new file system.
+func isEmpty(h handle) bool {
+	names, err := h.names()
+	return err == nil && (len(names) == 0 || slices.Equal(names, []string{"lost+found"}))
+}
+
+// makeWritable lets this user write to a read-only folder of its own, until the end of the restore.
+func (r *restore) makeWritable(h handle, path string, now file) {
+	readOnly := unix.Access(h.path(), unix.W_OK|unix.X_OK) == unix.EACCES
+	if readOnly && now.user == os.Geteuid() && os.Chmod(h.path(), now.mode|0o700) == nil {
+		now.path = path
+		r.folders = append(r.folders, now)
 	}
 }
 

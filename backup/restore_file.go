@@ -89,6 +89,8 @@ func (r *restore) makeRoom(folder handle, f file, content layout, link bool) (pr
 	reusable := looksSame && !changesOtherNames && !replacedAnyway
 	same := reusable && r.repository.holds(r.ctx, h, content)
 	switch {
+	case same && !link && !r.Overwrite && !now.sameAccess(f.without(r.Without)):
+		return false, errConflict // its rights may have been narrowed since
 	case same && !link && !now.equal(f.attributes):
 		r.setAttributes(h, f)
 	case same:

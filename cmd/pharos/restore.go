@@ -111,7 +111,7 @@ func (a *app) restoreCmd() *cobra.Command {
 	cmd.Flags().StringVar(&r.Prefix, "prefix", "", "only the file or folder at this `path`; for objects, the beginning of their keys")
 	cmd.Flags().StringVar(&at, "at", "", atUsage)
 	cmd.Flags().StringVar(&base, "base", "", "restore a database from its last base backup until this `time`, if a later one is damaged")
-	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace files and objects that differ, or the content of a block device")
+	cmd.Flags().BoolVar(&r.Overwrite, "overwrite", false, "replace files and objects that differ, owners and modes, or the content of a block device")
 	cmd.Flags().StringVar(&clone, "define", "", "define a copy of a machine with this `name`, instead of --to")
 	for _, flag := range []string{"to", "dsn-file", "from", "prefix", "base", "overwrite"} {
 		cmd.MarkFlagsMutuallyExclusive("define", flag)
@@ -321,7 +321,7 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 		entryList("Damaged at the target", "The readable parts of a file have the ending "+backup.Partial+". Try an earlier recovery point or another target.", result.Damaged),
 		entryList("Not restored", "", failures(result.Failed)),
 		entryList("Restored without some attributes", "Restore as root, to a file system that has extended attributes.", failures(result.Inexact)),
-		entryList("Kept, because they differ or can't be read", "Add --overwrite to replace them.", result.Conflicts))
+		entryList("Kept, because they differ in content, owner or rights, or can't be read", "Add --overwrite to replace them.", result.Conflicts))
 	if err != nil || len(problems) == 0 {
 		return err
 	}
