@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/miekg/dns"
+
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -117,6 +119,50 @@ func (z *Zone) Hidden() []string {
 		return nil
 	}
 	return slices.Clone(z.overlay.hidden)
+}
+
+// HiddenWildcard describes a wildcard that would answer a steered name without steering.
+type HiddenWildcard struct {
+	Wildcard string // "" if there is none
+	// Top is the highest name that exists only because of steering: the steered name, or an ancestor.
+	// The wildcard answers neither Top nor the names below it (RFC 4592 §2.2.2).
+	Top string
+	// Types are those of the wildcard's records, except addresses and CNAME.
+	Types []string
+}
+
+// WildcardHiddenBy returns the wildcard that a name of WithNames hides, which may be steered too.
+func (z *Zone) WildcardHiddenBy(name string) HiddenWildcard {
+	top, err := z.writable(name, "steered")
+	if err != nil {
+		return HiddenWildcard{}
+	}
+	self := string(top)
+	for len(top) > 0 {
+		_, inFile := z.index.get(z.data, top)
+		steeredAncestor := string(top) != self && z.overlay.names[string(top)]
+		if inFile || steeredAncestor {
+			break
+		}
+		parent := top[1+int(top[0]):]
+		star := append([]byte{1, '*'}, parent...)
+		if s, exists := z.spot(star); exists && !bytes.Equal(star, top) {
+			return HiddenWildcard{NameText(z.absolute(star)), NameText(z.absolute(top)), otherTypes(s.node)}
+		}
+		top = parent
+	}
+	return HiddenWildcard{}
+}
+
+// otherTypes returns the names of the types at a node that do not lead to an address.
+func otherTypes(n node) (types []string) {
+	(&Result{node: n, steered: true}).Each(func(set RRset) bool {
+		if set.Type != typeCNAME {
+			types = append(types, dns.Type(set.Type).String())
+		}
+		return true
+	})
+	return types
 }
 
 // absolute appends the apex to a relative name.

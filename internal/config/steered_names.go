@@ -6,6 +6,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
 
@@ -78,11 +79,39 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 				warns = append(warns, finding{at, fmt.Sprintf("%s is steered: its A and AAAA records in the zone %s are ignored", name, zone)})
 			}
 		}
+		warns = append(warns, s.checkWildcards(z, names)...)
 	}
 	if len(errs) > 0 {
 		return sortFindings(warns), sortFindings(errs)
 	}
 	return sortFindings(warns), nil
+}
+
+// checkWildcards warns of steered names that take the answers of a wildcard from other names, or
+// from other types. The zone file does not show that cause.
+func (s *Settings) checkWildcards(z *zones.Zone, names []string) (warns []finding) {
+	steered, err := z.WithNames(names...)
+	if err != nil {
+		return nil // CheckZones reports the error
+	}
+	for _, name := range names {
+		hidden := steered.WildcardHiddenBy(name)
+		var text string
+		switch {
+		case hidden.Wildcard == "":
+			continue
+		case name == "*."+hidden.Top:
+			text = fmt.Sprintf("%s hides the wildcard %s, so that %s has no address: give that name records of its own", name, hidden.Wildcard, hidden.Top)
+		case name != hidden.Top:
+			text = fmt.Sprintf("%s hides the wildcard %s, so that %s and the other names below it have no address: give them records of their own", name, hidden.Wildcard, hidden.Top)
+		case len(hidden.Types) > 0:
+			text = fmt.Sprintf("%s is steered, so it no longer gets the %s records of the wildcard %s: give it records of its own", name, words.And(hidden.Types), hidden.Wildcard)
+		default:
+			continue // steering only replaces the addresses, as intended
+		}
+		warns = append(warns, finding{s.steeredNames[name].at, text})
+	}
+	return warns
 }
 
 // CheckAddressHints returns a fault for each steered name at which the zone has a record with address

@@ -91,3 +91,38 @@ func TestCheckZones(t *testing.T) {
 		t.Errorf("names by zone: %v", names)
 	}
 }
+
+func TestSteeredNamesThatHideWildcards(t *testing.T) {
+	const zone = "$TTL 60\n@ SOA ns h 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\nfixed TXT x\n*.mail MX 10 ns\n*.mail TXT x\nown.mail TXT x\n"
+	const address = "* A 192.0.2.80\n"
+	for _, tc := range []struct{ name, records, names, want string }{
+		{"no wildcard", "", "api.eu", ""},
+		{"only addresses", address, "www", ""},
+		{"below a name of the file", address, "api.fixed", ""},
+		{"below a steered name", address, "eu api.eu", ""},
+		{"beside a steered wildcard", address, "apps *.apps blog.apps", ""},
+		{"records of its own", "", "own.mail", ""},
+		{"new parent", address, "api.eu", "api.eu.z. hides the wildcard *.z., so that eu.z. and the other names below it have no address: give them records of their own"},
+		{"parent of a wildcard", address, "*.apps", "*.apps.z. hides the wildcard *.z., so that apps.z. has no address: give that name records of its own"},
+		{"steered wildcard", "", "*.apps api.blog.apps", "api.blog.apps.z. hides the wildcard *.apps.z., so that blog.apps.z. and the other names below it have no address: give them records of their own"},
+		{"other types", "", "acme.mail", "acme.mail.z. is steered, so it no longer gets the MX and TXT records of the wildcard *.mail.z.: give it records of its own"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			names := `"` + strings.ReplaceAll(tc.names, " ", `.z.", "`) + `.z."`
+			s := loadText(t, "node: {name: a}\nsites: {a: {metro: m}}\nnodes: {a: {site: a}}\ndns: {zones: [{name: z., file: z}]}\n"+
+				"services: {shop: {names: ["+names+"], endpoints: [{site: a, address: 203.0.113.1}]}}\n", Options{})
+			z, _, err := zones.Parse("z.", strings.NewReader(zone+tc.records), "z", zones.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			warnings, err := CheckZones(s, []*zones.Zone{z})
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, got, _ := strings.Cut(warnings.Error(), ": ")
+			if got != tc.want {
+				t.Errorf("found the warning %q, expected %q", got, tc.want)
+			}
+		})
+	}
+}

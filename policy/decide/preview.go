@@ -42,7 +42,7 @@ func (in *serviceInfo) nameIn(name string, scope policy.Scope) bool {
 // compareName returns the answer of a name before (s) and after a change. If both read the same, it
 // adds the settings that differ.
 func (s *State) compareName(after *State, name string) policy.PreviewName {
-	p := policy.PreviewName{Name: name, Before: "nothing", After: "nothing", Changed: true}
+	p := policy.PreviewName{Name: name, Before: "not steered", After: "not steered", Changed: true}
 	was, had := s.ix.nameOf[name]
 	is, has := after.ix.nameOf[name]
 	var a, b *policy.Answer
