@@ -208,6 +208,8 @@ func (t TLS) load() (*tls.Config, error) {
 		RootCAs:            pool,
 		InsecureSkipVerify: t.SkipVerify,
 		MinVersion:         tls.VersionTLS12,
+		// Apache and IIS renegotiate if only some paths need the certificate of a client.
+		Renegotiation: tls.RenegotiateFreelyAsClient,
 	}
 	if t.SkipVerify {
 		config.CipherSuites = suitesWithRSAKeyExchange()
