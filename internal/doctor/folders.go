@@ -19,7 +19,8 @@ func (d *doctor) folders() {
 			if err != nil && ctx.Err() == nil {
 				return []Finding{d.unreadable(err)}
 			}
-			if state.Group != "" { // the application writes through that group, whoever owns a file
+			// The application writes through a group, whoever owns a file. Several users are an obstacle with its own remedy.
+			if state.Group != "" || len(state.Users) > 0 {
 				omitted.OtherOwners = appfolder.Sample{}
 			}
 			findings := append([]Finding{d.usability(state)}, omissions(omitted, state.Owner)...)

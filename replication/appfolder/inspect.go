@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -30,6 +31,9 @@ type State struct {
 	Foreign bool `json:"foreign,omitempty"`
 	// Application is such a user that owns the top folder, or most of its entries; empty if there is none.
 	Application string `json:"application,omitempty"`
+	// Users are such users that need different owners for their entries, as in /home; at most three, and nil unless there
+	// are several.
+	Users []string `json:"users,omitzero"`
 	// Group is the group that all new files take, if it may write to the top folder and to all folders of such users. A
 	// default ACL counts as the group "ACL".
 	Group     string `json:"group,omitempty"`
@@ -68,8 +72,9 @@ type inspection struct {
 	owner   int // of the top folder
 	left    int // number of entries that may still be read
 	queue   []string
-	entries int         // files and folders that were found
-	owned   map[int]int // the same by owner
+	entries int          // files and folders that were found
+	owned   map[int]int  // the same by owner
+	private map[int]bool // the owners of entries that nobody else may read
 }
 
 // Inspect reads at most a number of entries below a folder, the upper ones first. It skips the folders that it may not
@@ -87,7 +92,7 @@ func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) 
 	if err != nil {
 		return State{}, Omissions{}, err
 	}
-	in := &inspection{owner: ownerOf(top), left: most, queue: []string{"."}, owned: map[int]int{}}
+	in := &inspection{owner: ownerOf(top), left: most, queue: []string{"."}, owned: map[int]int{}, private: map[int]bool{}}
 	in.State = State{Folder: f, Owner: userName(in.owner), Foreign: isForeign(in.owner), GivesAway: store.CanGiveAway()}
 	switch {
 	case top.Mode()&groupWrites == 0:
@@ -103,7 +108,7 @@ func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) 
 	for ; len(in.queue) > 0 && in.left > 0 && ctx.Err() == nil; in.queue = in.queue[1:] {
 		in.read(ctx, in.queue[0])
 	}
-	in.Application = in.application()
+	in.Application, in.Users = in.application(), in.users()
 	return in.State, in.Omissions, ctx.Err()
 }
 
@@ -117,6 +122,25 @@ func (in *inspection) application() string {
 		}
 	}
 	return ""
+}
+
+// users returns State.Users.
+func (in *inspection) users() (names []string) {
+	// Without a user or a group that gets all copies, each user loses its entries.
+	nobodyGetsAll := !in.Foreign && in.Group == ""
+	for owner := range in.owned {
+		if isForeign(owner) && owner != in.owner && (in.private[owner] || nobodyGetsAll) {
+			names = append(names, userName(owner))
+		}
+	}
+	if in.Foreign {
+		names = append(names, in.Owner)
+	}
+	if len(names) < 2 {
+		return nil
+	}
+	slices.Sort(names)
+	return names[:min(len(names), 3)]
 }
 
 func (in *inspection) read(ctx context.Context, folder string) {
@@ -171,6 +195,9 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 	}
 	in.owned[owner]++
 	in.entries++
+	if e.Mode()&othersRead == 0 {
+		in.private[owner] = true
+	}
 	if isForeign(owner) && e.IsDir() && e.Mode()&groupWrites == 0 {
 		in.Group = ""
 	}
@@ -184,7 +211,10 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 	}
 }
 
-const groupWrites fs.FileMode = 0o020
+const (
+	groupWrites fs.FileMode = 0o020
+	othersRead  fs.FileMode = 0o044 // the group, or all users
+)
 
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 

@@ -19,6 +19,14 @@ func (all States) application(dataset string) string {
 	return ""
 }
 
+// withUsers returns a folder of a dataset that has the entries of several users.
+func (all States) withUsers(dataset string) (_ State, found bool) {
+	if i := slices.IndexFunc(all, func(s State) bool { return s.Dataset == dataset && len(s.Users) > 0 }); i >= 0 {
+		return all[i], true
+	}
+	return State{}, false
+}
+
 // shareGroup reports whether the application and the nodes write through one group, at all sites of a dataset.
 func (all States) shareGroup(s State) bool {
 	return s.Group != "" && !slices.ContainsFunc(all, func(o State) bool { return o.Dataset == s.Dataset && o.Group != s.Group })
@@ -27,9 +35,13 @@ func (all States) shareGroup(s State) bool {
 // Obstacle returns the reason why the application could not use the copies in a folder, if there is any.
 func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 	chown := func(user string) string { return fmt.Sprintf("run chown -R %s: %s on %s", user, s.Path, s.Node) }
+	mixed, severalUsers := all.withUsers(s.Dataset)
 	switch application := all.application(s.Dataset); {
 	case s.Refused != nil:
 		return words.NewObstacle(s.Node+" has "+s.Refused.Cause(), s.Refused.Remedy()), true
+	case severalUsers: // chown would give one of them the files of the others
+		cause := fmt.Sprintf("%s on %s has files of several users, such as %s, but all their copies get one owner", mixed.Path, mixed.Node, words.And(mixed.Users))
+		return words.NewObstacle(cause, "make the folder of each user a dataset of its own, or let one user write all files"), true
 	case all.shareGroup(s):
 	case !s.Foreign && application != "" && application != s.Owner:
 		cause := fmt.Sprintf("%s on %s belongs to %s, so %s could not write to the copies in it", s.Path, s.Node, s.Owner, application)

@@ -1,9 +1,12 @@
 package appfolder
 
 import (
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
@@ -23,6 +26,7 @@ func TestObstacles(t *testing.T) {
 		{"but not there", shared, State{Owner: "pharos"}, "belongs to pharos, so shop could not write"},
 		{"the folder of the node", wiki, State{Owner: "pharos", GivesAway: true}, "run chown -R www-data: /srv/images on b"},
 		{"the folder of root", State{Owner: "root", Application: "www-data"}, State{Owner: "root"}, "belongs to root"},
+		{"several users", State{Owner: "root", Application: "ann", Users: []string{"ann", "bob"}}, State{Owner: "root"}, "a dataset of its own"},
 		{"no capabilities", wiki, State{Owner: "www-data", Foreign: true}, "pharos systemd"},
 		{"a refused link", wiki, State{Refused: &safepath.LinkError{Link: "/srv/images", Target: "/etc", Placer: "www-data", Owner: "root"}}, "refused the link /srv/images"},
 		{"earlier copies", wiki, State{Owner: "www-data", Foreign: true, GivesAway: true, Withheld: "3"}, `such as "3"`},
@@ -35,6 +39,35 @@ func TestObstacles(t *testing.T) {
 		}
 		if alarmed := len(all.Alarms("b")) > 0; !strings.Contains(got, tc.want) || alarmed != (tc.want != "") {
 			t.Errorf("%s: found %q, alarm: %t, expected %q", tc.name, got, alarmed, tc.want)
+		}
+	}
+}
+
+func TestFoldersOfSeveralUsers(t *testing.T) {
+	tier.System(t)
+	for _, tc := range []struct {
+		name, script string
+		want         []string
+	}{
+		{"homes", "install -d -o daemon a; install -d -o bin b", []string{"bin", "daemon"}},
+		{"one has most files", "install -d -o daemon a a/1 a/2; install -d -o bin b", []string{"bin", "daemon"}},
+		{"mailboxes in a group", "chmod 2775 .; install -o daemon -m 600 /dev/null a; install -o bin -m 600 /dev/null b", []string{"bin", "daemon"}},
+		{"a private folder in that of the application", "chown daemon .; install -d -o bin -m 700 b", []string{"bin", "daemon"}},
+		{"a file of a helper", "chown daemon .; install -o bin -m 644 /dev/null b", nil},
+		{"two writers in a group", "chmod 2775 .; install -d -o daemon -m 775 a; install -d -o bin -m 775 b", nil},
+		{"one user and root", "install -d -o daemon -m 700 a; install -d -m 700 b", nil},
+	} {
+		cmd := exec.Command("sh", "-ec", tc.script)
+		cmd.Dir = t.TempDir()
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", tc.name, err, out)
+		}
+		s, _, err := Inspect(t.Context(), Folder{Path: cmd.Dir}, inspectedEntries)
+		if err != nil || !slices.Equal(s.Users, tc.want) {
+			t.Errorf("%s: found %q (%v), expected %q", tc.name, s.Users, err, tc.want)
+		}
+		if o, found := (States{s}).Obstacle(s); tc.want != nil && (!found || strings.Contains(o.Next(), "chown")) {
+			t.Errorf("%s: found %q, expected an obstacle without chown", tc.name, o)
 		}
 	}
 }
