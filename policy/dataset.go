@@ -5,6 +5,7 @@ import "time"
 // DatasetStatus is the state of a dataset that follows a service.
 type DatasetStatus struct {
 	Dataset string
+	Service ServiceID `json:",omitzero"` // that it follows
 	Source  SiteID
 	// Awaited has the former sources that no run reaches, with the time from which their files may be missing. It is zero
 	// if they were never copied.

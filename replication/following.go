@@ -106,7 +106,7 @@ func (f Following) Text(clock func(time.Time) string) string {
 
 // Fact returns the state for the summary.
 func (f Following) Fact() policy.DatasetStatus {
-	s := policy.DatasetStatus{Dataset: f.Dataset, Source: policy.SiteID(f.Site), Awaited: map[policy.SiteID]time.Time{}}
+	s := policy.DatasetStatus{Dataset: f.Dataset, Service: policy.ServiceID(f.Service), Source: policy.SiteID(f.Site), Awaited: map[policy.SiteID]time.Time{}}
 	for _, a := range f.Awaited {
 		s.Awaited[policy.SiteID(a.Site)] = a.After
 	}

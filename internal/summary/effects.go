@@ -53,6 +53,9 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 		if after, awaited := d.Awaited[site]; awaited {
 			files := policy.FilesAfter(site, after, v.clock)
 			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns, and rows can name them until then", d.Source, files)})
+		} else if d.Source == site && slices.ContainsFunc(affected, func(s Service) bool { return s.Service == d.Service }) {
+			// The copy turns only when the lease of its lost owner has expired, but the files are missing now.
+			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("the last files written at %s follow when it returns, and rows can name them until then", site)})
 		}
 	}
 	return list

@@ -47,6 +47,20 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	}
 }
 
+// The copy turns half a minute after the service has moved, when the lease of its owner has expired.
+func TestMissingFilesAreNamedBeforeTheirCopyTurns(t *testing.T) {
+	st := threeSites(1)
+	fail(&st, "city-a", "timeout")
+	cutOff(&st, "city-a")
+	answerWith(&st, 1)
+	datasets := []policy.DatasetStatus{{Dataset: "uploads", Service: "s000", Source: "city-a"}, {Dataset: "mail", Service: "other", Source: "city-a"}}
+	s := New(st, []NodeReport{{Node: st.Node, Datasets: datasets}})
+	want := []string{"s000 is up at city-b, without redundancy.", "uploads: the last files written at city-a follow when it returns, and rows can name them until then"}
+	if diff := cmp.Diff(want, words.Each(s.Problems[0].Effects, Effect.String)); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestProblemsThatExplainWarnings(t *testing.T) {
 	lose := func(st *policy.Status, site policy.SiteID) { fail(st, site, "timeout"); cutOff(st, site) }
 	for name, tc := range map[string]struct {
