@@ -2,12 +2,17 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (a *app) drainCmd() *cobra.Command {
@@ -22,10 +27,13 @@ of the last healthy endpoint of a service. --break-glass last-endpoint skips it.
 
 If a service that needs datasets leaves its site, they are first copied to its
 next site, and the command waits for that. --break-glass copy skips the copy.
+Clients can reach the site until the TTL has passed. So the drain of a site then
+also waits for that time, and for a copy of the files that they have written.
 
 Before a site is drained, each primary of a database with failover is switched to
 the other site of its pair. The safety rule primary rejects the drain if that is
-impossible. The command returns when the servers at the site can be stopped.
+impossible. Unless a copy was skipped, exit code 0 means that the servers at the
+site can be stopped without a loss of data.
 
 A drained node withdraws its BGP routes, and keeps its other roles. If it is the
 last announcer of a VIP, DNS changes first. The safety rule last-announcer
@@ -37,6 +45,81 @@ rejects the drain if other announcers remain, but none of them works.`,
 	}, checkDrain)
 	addExpiry(cmd, &order, untilCleared)
 	return cmd
+}
+
+// collectLastFiles waits until the files that clients write at a drained site have reached their next site.
+// The error is a partialError, because the drain is in effect.
+func (a *app) collectLastFiles(ctx context.Context, c *api.Client, drained policy.Preview) error {
+	if len(drained.Copies) == 0 {
+		return nil
+	}
+	err := a.awaitTTL(ctx, c, drained.Names)
+	for _, first := range drained.Copies {
+		if err == nil {
+			err = a.collectFrom(ctx, first)
+		}
+	}
+	if err != nil {
+		const text = "the site is drained, but may have files that no other site has (%v): do not stop it yet, and see pharos replication status"
+		return &partialError{fmt.Sprintf(text, err)}
+	}
+	a.errPage().linef("All files of %s have reached their next site.", drained.Copies[0].From)
+	return nil
+}
+
+// awaitTTL waits until resolvers have dropped the former answers of the names that have changed.
+func (a *app) awaitTTL(ctx context.Context, c *api.Client, names []policy.PreviewName) error {
+	s, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	var ttl time.Duration
+	for _, service := range s.Decision.Services {
+		for _, name := range service.Names {
+			if slices.ContainsFunc(names, func(p policy.PreviewName) bool { return p.Changed && p.Name == name.Name }) {
+				ttl = max(ttl, time.Duration(name.TTL)*time.Second)
+			}
+		}
+	}
+	a.errPage().linef("Waiting for the TTL of %s, and for the files that are written until then.", words.Exact(ttl))
+	const lastRequests = time.Second // those that began just before its end
+	supervise.Sleep(ctx, ttl+lastRequests)
+	return ctx.Err()
+}
+
+// collectFrom reverses a copy that has preceded a drain. That run also brings the files that only its target has.
+func (a *app) collectFrom(ctx context.Context, first policy.Copy) error {
+	store, err := a.awaitReversal(ctx, first)
+	if err != nil {
+		return err
+	}
+	all, runs, err := a.awaitRuns(ctx, first.Dataset, api.ReplicationOrder{Action: "run", Target: store})
+	if err != nil {
+		return err
+	}
+	for _, s := range all {
+		if s.Complete < runs[s.Lease].number {
+			return fmt.Errorf("the run of %s was not complete%s", s.Dataset, words.Prefix(": ", s.Reason))
+		}
+	}
+	return nil
+}
+
+// awaitReversal waits until a dataset has followed its service, and returns its store at the former site.
+func (a *app) awaitReversal(ctx context.Context, first policy.Copy) (store string, _ error) {
+	for end := time.Now().Add(ownerTimeout); time.Now().Before(end); supervise.Sleep(ctx, 200*time.Millisecond) {
+		all, err := a.replicationStatus(ctx, "", first.Dataset)
+		if err != nil {
+			return "", err
+		}
+		for _, s := range all {
+			toFormer := slices.ContainsFunc(s.Awaited, func(a replication.Awaited) bool { return a.Store == s.Target && a.Site == string(first.From) })
+			if s.SourceSite == string(first.To) && toFormer {
+				return s.Target, nil
+			}
+		}
+	}
+	return "", fmt.Errorf("%s is not copied from %s yet", first.Dataset, first.To)
 }
 
 func (a *app) undrainCmd() *cobra.Command {

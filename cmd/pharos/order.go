@@ -115,6 +115,10 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 	if res.Partial != "" && !res.DryRun {
 		return &partialError{res.Partial}
 	}
+	drainsSite := r.Kind == policy.KindDrain && !r.Clear && policy.ParseScope(r.Key).Type == policy.ScopeSite
+	if drainsSite && !res.DryRun {
+		return a.collectLastFiles(ctx, c, res.Preview)
+	}
 	return nil
 }
 

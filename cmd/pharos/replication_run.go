@@ -50,7 +50,17 @@ func (r *orderedRun) failure(s replication.Status) string {
 
 // runDataset gives the order and shows the progress until the runs to all ordered targets are over.
 func (a *app) runDataset(ctx context.Context, name string, order api.ReplicationOrder) error {
-	runs := map[string]*orderedRun{} // by Status.Lease
+	all, runs, err := a.awaitRuns(ctx, name, order)
+	if err != nil {
+		return err
+	}
+	return a.ranDataset(all, runs)
+}
+
+// awaitRuns orders a run, and shows its progress. It returns the state of the ordered targets at its end, and their
+// runs by Status.Lease.
+func (a *app) awaitRuns(ctx context.Context, name string, order api.ReplicationOrder) ([]replication.Status, map[string]*orderedRun, error) {
+	runs := map[string]*orderedRun{}
 	err := a.callNode(ctx, func(ctx context.Context, c *api.Client) error {
 		receipt, err := c.OrderWithReceipt(ctx, name, order)
 		for lease, number := range receipt.Runs {
@@ -59,7 +69,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	bar := a.progressBar()
 	for {
@@ -67,15 +77,15 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		if ctx.Err() != nil {
 			bar.end()
 			a.errPage().linef("The run continues: pharos replication status %s", name)
-			return ctx.Err()
+			return nil, nil, ctx.Err()
 		}
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
 		all = slices.DeleteFunc(all, func(s replication.Status) bool { return runs[s.Lease] == nil })
 		if len(all) < len(runs) {
 			bar.end()
-			return fmt.Errorf("found %d of the %d ordered copies of %s: the configuration has changed. See pharos replication status %[3]s", len(all), len(runs), name)
+			return nil, nil, fmt.Errorf("found %d of the %d ordered copies of %s: the configuration has changed. See pharos replication status %[3]s", len(all), len(runs), name)
 		}
 		running := false
 		var total meter.Amount
@@ -87,7 +97,7 @@ func (a *app) runDataset(ctx context.Context, name string, order api.Replication
 		}
 		if !running {
 			bar.end()
-			return a.ranDataset(all, runs)
+			return all, runs, nil
 		}
 		bar.draw(total, time.Now())
 		supervise.Sleep(ctx, 200*time.Millisecond)

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"bufio"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +23,7 @@ dns: {listen: ["{address}:PORT"], zones: [{name: wiki.example, file: wiki.zone}]
 services:
   wiki:
     names: [www.wiki.example]
+    ttl: 2s
     endpoints: [{site: city-a, address: 127.0.84.1}, {site: city-b, address: 127.0.84.2}]
     needs: {datasets: [uploads]}
 encryption: {key_file: recovery.key}
@@ -31,7 +33,7 @@ stores:
   files-r: {node: remote, dir: SRV/images}
   vault: {node: remote, dir: SRV/vault}
 datasets:
-  uploads: {from: files-a, to: [files-b, files-r], incremental: 1s}
+  uploads: {from: files-a, to: [files-b, files-r], incremental: INTERVAL}
   uploads-backup:
     from: {node: remote, path: SRV/images}
     to: vault
@@ -47,9 +49,9 @@ type wikiHost struct {
 	srv string
 }
 
-func newWiki(t *testing.T) (a, b, remote wikiHost) {
+func newWiki(t *testing.T, interval string) (a, b, remote wikiHost) {
 	dir, srv := testkit.ShortDir(t), t.TempDir()
-	config := strings.NewReplacer("PORT", fmt.Sprint(testkit.FreePort(t)), "SRV", srv).Replace(servedConfig)
+	config := strings.NewReplacer("PORT", fmt.Sprint(testkit.FreePort(t)), "SRV", srv, "INTERVAL", interval).Replace(servedConfig)
 	host := func(name, address string) wikiHost {
 		own := t.TempDir()
 		h := wikiHost{shopSite{folderNode{node: &node{testkit.NewNode(t, nil, dir, name), t}, files: own + "/images"}, dir}, own}
@@ -108,10 +110,35 @@ func hasUploads(folder, text string, files int) error {
 	return err
 }
 
+// TestDrainCollectsTheLastFiles writes at the drained site, as a client with the former answer does.
+// The site can be stopped when the command has returned.
+func TestDrainCollectsTheLastFiles(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	a, b, remote := newWiki(t, "1h")
+	testkit.Eventually(t, func() error { return hasUploads(b.files, "first", 30) })
+	remote.awaitDryRun([]string{"drain", "site/city-a"})
+	drain := remote.Command("drain", "site/city-a", "--reason", "test")
+	progress, err := drain.StderrPipe()
+	a.check(err)
+	a.check(drain.Start())
+	lines := bufio.NewScanner(progress)
+	for lines.Scan() && !strings.Contains(lines.Text(), "Waiting for the TTL") {
+		t.Log(lines.Text())
+	}
+	a.check(os.WriteFile(a.files+"/file-late", []byte("first"), 0o644))
+	for lines.Scan() {
+		t.Log(lines.Text())
+	}
+	a.check(drain.Wait())
+	a.Kill()
+	a.check(hasUploads(b.files, "first", 31))
+}
+
 func TestFilesThatFollowAServiceAreRestored(t *testing.T) {
 	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	t.Parallel()
-	a, b, remote := newWiki(t)
+	a, b, remote := newWiki(t, "1s")
 	all := []wikiHost{a, b, remote}
 	everywhere := func(text string, files int) {
 		t.Helper()
