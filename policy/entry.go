@@ -118,6 +118,19 @@ type EntryKey struct {
 // EntryKey returns the key that identifies e.
 func (e Entry) EntryKey() EntryKey { return EntryKey{e.Kind, e.Key} }
 
+// SiteLost is the value of KindSiteLost. It is usually empty.
+type SiteLost struct {
+	// Earlier has the last losses of the site that have ended, the oldest first. The entry has
+	// replaced their tombstone.
+	Earlier []PastLoss `json:"earlier,omitzero"`
+}
+
+// PastLoss has the stamps of the declaration of a loss, and of the readmission.
+type PastLoss struct {
+	From  Stamp `json:"from"`
+	Until Stamp `json:"until"`
+}
+
 // Override makes a name, a service or all services answer with a site or with given addresses.
 type Override struct {
 	Site      SiteID        `json:"site,omitempty"`

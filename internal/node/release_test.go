@@ -26,7 +26,7 @@ func TestFieldsOfReleases(t *testing.T) {
 		"entry/copy-request": policy.CopyRequest{}, "entry/direction": replication.Direction{}, "entry/fall": policy.OverrideEnd{},
 		"entry/gate": policy.Gate{}, "entry/move": policy.Move{}, "entry/override": policy.Override{}, "entry/primary": replicaset.Primary{},
 		"entry/return": policy.ReturnOrder{}, "entry/roles": policy.Roles{}, "entry/run": plan.Run{},
-		"entry/run-command": plan.Command{}, "entry/sent": policy.Sent{},
+		"entry/run-command": plan.Command{}, "entry/sent": policy.Sent{}, "entry/site-lost": policy.SiteLost{},
 
 		"folder/configuration": savedConfig{}, "folder/health": policy.HealthEntry{}, "folder/keys": keyHistory{},
 	})

@@ -98,3 +98,44 @@ func TestNotificationsWaitForPeers(t *testing.T) {
 		t.Error("the node never sends without its peers")
 	}
 }
+
+// giveLoss declares the site sb lost, or readmits it.
+func giveLoss(t *testing.T, s *State, readmit bool, now time.Time) {
+	t.Helper()
+	o := policy.Order{Kind: policy.KindSiteLost, Key: "sb", Clear: readmit, Author: "ann", Reason: "fire"}
+	p, err := s.PreviewOrder(o, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	Step(s, Ordered(p.Entries), now)
+}
+
+// threeVoters returns the state of the node a, in a cluster with the sites sa, sb and sc.
+func threeVoters(now time.Time) *State {
+	cfg := &policy.Config{Self: "a"}
+	for _, n := range []policy.NodeID{"a", "b", "c"} {
+		site := policy.SiteID("s" + n)
+		cfg.Sites = append(cfg.Sites, policy.Site{ID: site, Metro: "m"})
+		cfg.Nodes = append(cfg.Nodes, policy.Node{ID: n, Site: site, Probes: true})
+	}
+	s, _ := Start(cfg, Stored{LastServed: now}, now)
+	return s
+}
+
+func drainBy(node policy.NodeID, key string, second int64) policy.Entry {
+	return policy.Entry{Kind: policy.KindDrain, Key: key, Stamp: policy.Stamp{Wall: 1000 * second, Node: node}, Author: "ann"}
+}
+
+// A node that was cut off during both losses can still offer an order from the first.
+func TestOrderOfAnEarlierLossStaysVoid(t *testing.T) {
+	s := threeVoters(time.Unix(1, 0))
+	for i := range int64(5) {
+		giveLoss(t, s, i%2 == 1, time.Unix(10+10*i, 0))
+		for second := int64(5); second <= 15+10*i; second += 10 {
+			want := second%20 == 15
+			if got := s.WrittenWhileLost(drainBy("b", "site/sc", second)); got != want {
+				t.Errorf("after %d orders: the entry of second %d is void: %t, expected %t", i+1, second, got, want)
+			}
+		}
+	}
+}

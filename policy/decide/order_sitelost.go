@@ -42,7 +42,24 @@ func (siteLostKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if l := s.orders.lost[policy.SiteID(o.Key)]; l != nil && l.suspended == "" {
 		return fmt.Errorf("site %s was already declared lost by %s at %s (%s)", o.Key, l.Author, l.Stamp.Time().Format(time.DateTime), l.Reason)
 	}
+	e.Value = s.lossValue(policy.SiteID(o.Key))
 	return nil
+}
+
+// maxEarlierLosses limits policy.SiteLost.Earlier.
+const maxEarlierLosses = 4
+
+// lossValue returns the value of a new declaration that a site is lost; nil if it is empty.
+func (s *State) lossValue(site policy.SiteID) policy.Value {
+	v := s.orders.losses[site]
+	if past := s.orders.pastLoss[site]; past != nil {
+		all := append(slices.Clone(v.Earlier), policy.PastLoss{From: past.from, Until: past.until})
+		v.Earlier = all[max(0, len(all)-maxEarlierLosses):]
+	}
+	if len(v.Earlier) == 0 {
+		return nil
+	}
+	return encodeValue(v)
 }
 
 // endLoss completes the tombstone of a declared loss. It returns an error if there is none.
@@ -58,6 +75,7 @@ func (s *State) endLoss(e *policy.Entry) error {
 }
 
 func (siteLostKind) read(_ *State, o *orders, e policy.Entry) {
+	o.losses[policy.SiteID(e.Key)], _ = decodeValue[policy.SiteLost](e) // a loss counts without its value
 	if e.Deleted {
 		o.readmitted[policy.SiteID(e.Key)] = e.Stamp.Time()
 	} else {

@@ -18,13 +18,14 @@ type orders struct {
 	overrideOn    map[nameRef]*override // the overrides in effect, by their scope
 	drains        []*order              // in force or suspended; by stamp
 	lost          map[policy.SiteID]*order
-	drained       map[policy.Scope]*order     // the drains in force
-	undrained     map[policy.Scope]time.Time  // end of the last drain
-	drainStart    map[policy.Scope]time.Time  // start of the present or the last drain
-	readmitted    map[policy.SiteID]time.Time // end of the last loss
-	pastLoss      map[policy.SiteID]*span     // the last loss, if it has ended and was not suspended
-	endingDrains  map[drainedEndpoint]string  // key of the drain whose end makes the endpoint eligible soon
-	freedByDrain  map[string][]string         // these endpoints, as text, by the key of the drain
+	drained       map[policy.Scope]*order           // the drains in force
+	undrained     map[policy.Scope]time.Time        // end of the last drain
+	drainStart    map[policy.Scope]time.Time        // start of the present or the last drain
+	readmitted    map[policy.SiteID]time.Time       // end of the last loss
+	pastLoss      map[policy.SiteID]*span           // the last loss, if it has ended and was not suspended
+	losses        map[policy.SiteID]policy.SiteLost // the values of present and past losses
+	endingDrains  map[drainedEndpoint]string        // key of the drain whose end makes the endpoint eligible soon
+	freedByDrain  map[string][]string               // these endpoints, as text, by the key of the drain
 	metros        map[policy.ServiceID]epoch
 	returns       map[policy.ServiceID]returnOrder
 	gates         map[string]bool             // true if open
@@ -107,7 +108,7 @@ func (s *State) readOrders() *orders {
 		drained: map[policy.Scope]*order{}, undrained: map[policy.Scope]time.Time{}, drainStart: map[policy.Scope]time.Time{},
 		endingDrains: map[drainedEndpoint]string{}, freedByDrain: map[string][]string{},
 		metros: map[policy.ServiceID]epoch{}, returns: map[policy.ServiceID]returnOrder{}, gates: map[string]bool{}, runs: map[policy.ServiceID]string{},
-		roles: map[string]policy.Roles{}, pastLoss: map[policy.SiteID]*span{},
+		roles: map[string]policy.Roles{}, pastLoss: map[policy.SiteID]*span{}, losses: map[policy.SiteID]policy.SiteLost{},
 	}
 	for _, r := range s.ix.gates {
 		o.gates[r.Name] = r.GateOpen

@@ -50,6 +50,10 @@ func (s *State) WrittenWhileLost(e policy.Entry) bool {
 		return false
 	}
 	site := s.ix.sites[s.ix.nodes[n].site].ID
+	during := func(p policy.PastLoss) bool { return p.From.Compare(e.Stamp) < 0 && e.Stamp.Compare(p.Until) < 0 }
+	if slices.ContainsFunc(s.orders.losses[site].Earlier, during) {
+		return true
+	}
 	if s.IsLost(site) {
 		// Until the readmission, the nodes of the site still share their own orders.
 		elsewhere := s.ix.nodes[n].site != s.ix.ownSite()
