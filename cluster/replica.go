@@ -81,7 +81,7 @@ type Replica struct {
 type Out struct {
 	Keep          []*Sealed         // entries to write to disk; orders must be on disk before Commit
 	Forget        []policy.EntryKey // entries to remove from disk
-	Discarded     []policy.EntryKey // those of Forget that a revocation covers; the decision gets them before Merged
+	Discarded     []policy.EntryKey // those of Forget that are revoked or void; the decision gets them before Merged
 	Countersigned []policy.Entry    // stored entries with another countersigner, for the decision
 	Merged        []policy.Entry    // new entries of peers, for the decision
 	Audit         []policy.Entry    // new audit records of peers

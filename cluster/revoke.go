@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // A revocation discards the entries that a key has signed. Its whole content is in the key of its
@@ -91,12 +92,22 @@ func (r *Replica) applyRevocations() {
 			list = append(list, it.sealed)
 		}
 	}
-	if len(list) == 0 {
+	r.discard(words.Each(list, func(s *Sealed) policy.EntryKey { return s.Entry.EntryKey() }))
+}
+
+// Discard removes entries that Config.Void rejects now. The next exchange restores the entries that
+// they have replaced.
+func (r *Replica) Discard(keys []policy.EntryKey) Out {
+	r.discard(keys)
+	return r.done()
+}
+
+func (r *Replica) discard(keys []policy.EntryKey) {
+	if len(keys) == 0 {
 		return
 	}
 	gone := map[policy.EntryKey]bool{}
-	for _, s := range list {
-		key := s.Entry.EntryKey()
+	for _, key := range keys {
 		gone[key] = true
 		r.forget(key)
 		r.out.Discarded = append(r.out.Discarded, key)

@@ -123,6 +123,9 @@ type SiteLost struct {
 	// Earlier has the last losses of the site that have ended, the oldest first. The entry has
 	// replaced their tombstone.
 	Earlier []PastLoss `json:"earlier,omitzero"`
+	// Known is the newest stamp from the site that the declaring node had, if that was ahead of its
+	// clock. Such an entry is older than the declaration, although its stamp is later.
+	Known Stamp `json:"known,omitzero"`
 }
 
 // PastLoss has the stamps of the declaration of a loss, and of the readmission.

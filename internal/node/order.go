@@ -316,6 +316,7 @@ func (n *Node) applyOrder(ctx context.Context, sealed []*cluster.Sealed, records
 			l.watchReadmission([]policy.Entry{s.Entry})
 		}
 		l.apply(l.Commit(sealed, now))
+		l.discardVoid(words.Each(sealed, func(s *cluster.Sealed) policy.Entry { return s.Entry })) // they have arrived during the write
 		l.record(records...)
 		l.flushAudit(recorded)
 		return l.revision

@@ -215,3 +215,31 @@ func TestReadmitTwoSites(t *testing.T) {
 		}
 	}
 }
+
+// b1 accepts the order before it has the declaration. The order has replaced one that counts.
+func TestAcceptedVoidOrderIsDiscarded(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := newTestCluster(t)
+	c.start(t, "a1", "b1", "r1")
+	c.all(t, addrA, "a1", "b1", "r1")
+	c["r1"].override("city-b")
+	c.all(t, addrB, "a1", "b1", "r1")
+	c.stop(t, "a1", "b1")
+	c.give(t, "r1", loss("city-a"))
+	c.stop(t, "r1")
+	c.start(t, "a1", "b1")
+	c.give(t, "a1", policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "remote"}, BreakGlass: policy.BuiltinRules()})
+	c.all(t, addrR, "a1", "b1")
+	c.start(t, "r1")
+	c.all(t, addrB, "b1", "r1")
+	testkit.Until(t, "b1 has the former override, and reports the void one", func() bool {
+		s := c["b1"].status()
+		return len(s.Decision.Overrides) == 1 && slices.Contains(s.Summary.AlarmKeys(), "conflict/set-aside/a1")
+	})
+	c.stop(t, "a1", "b1", "r1")
+	c.start(t, "b1")
+	c["b1"].wantAnswer(addrB)
+}

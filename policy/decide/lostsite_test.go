@@ -139,3 +139,23 @@ func TestOrderOfAnEarlierLossStaysVoid(t *testing.T) {
 		}
 	}
 }
+
+func TestVoidEntries(t *testing.T) {
+	now := time.Unix(10, 0)
+	s := threeVoters(now)
+	ahead := drainBy("b", "node/a", 3600) // the declaring node has it, so it is older than the loss
+	Step(s, Merged{drainBy("b", "node/b", 5), ahead}, now)
+	giveLoss(t, s, false, now)
+	if list := s.VoidEntries(); len(list) > 0 {
+		t.Errorf("found %v, expected no entry from before the declaration", list)
+	}
+	void, primary := drainBy("b", "node/c", 3601), drainBy("b", "orders", 3602)
+	primary.Kind = policy.KindPrimary
+	Step(s, Merged{void, primary, drainBy("c", "site/sc", 3603)}, now)
+	for _, when := range []string{"during the loss", "after the readmission"} {
+		if list := s.VoidEntries(); len(list) != 1 || list[0].Stamp != void.Stamp {
+			t.Errorf("%s: found %v, expected only %v", when, list, void)
+		}
+		giveLoss(t, s, s.IsLost("sb"), time.Unix(4000, 0))
+	}
+}

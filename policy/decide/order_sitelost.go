@@ -56,10 +56,49 @@ func (s *State) lossValue(site policy.SiteID) policy.Value {
 		all := append(slices.Clone(v.Earlier), policy.PastLoss{From: past.from, Until: past.until})
 		v.Earlier = all[max(0, len(all)-maxEarlierLosses):]
 	}
-	if len(v.Earlier) == 0 {
+	for _, e := range s.entries {
+		ahead := e.Stamp.Time().After(s.now)
+		if ahead && s.siteOfAuthor(e) == site && e.Stamp.Compare(v.Known) > 0 {
+			v.Known = e.Stamp
+		}
+	}
+	if len(v.Earlier) == 0 && v.Known == (policy.Stamp{}) {
 		return nil
 	}
 	return encodeValue(v)
+}
+
+// siteOfAuthor returns the site of the node that has written an entry; "" if it is unknown.
+func (s *State) siteOfAuthor(e policy.Entry) policy.SiteID {
+	n, ok := s.ix.nodeOf[e.Stamp.Node]
+	if !ok || s.ix.nodes[n].site < 0 {
+		return ""
+	}
+	return s.ix.sites[s.ix.nodes[n].site].ID
+}
+
+// VoidEntries returns the orders and moves from lost sites that this node has accepted before it
+// had the declaration, sorted by stamp. The other nodes reject them. Records of runs and databases
+// stay, because they describe servers.
+func (s *State) VoidEntries() (list []policy.Entry) {
+	if s.ix.self < 0 {
+		return nil
+	}
+	own := s.ix.nodes[s.ix.self].Site
+	if !s.HasCurrentEntries(own) {
+		return nil // the readmission replaces all its entries
+	}
+	for _, e := range s.entries {
+		steers := e.Kind.Info().Order || e.Kind == policy.KindMove || e.Kind == policy.KindOverrideEnd
+		site := s.siteOfAuthor(e)
+		// With wrong clocks, an acknowledged order can be stamped after the declaration.
+		precedesLoss := e.Stamp.Compare(s.orders.losses[site].Known) <= 0
+		if steers && site != own && !precedesLoss && s.WrittenWhileLost(e) {
+			list = append(list, e)
+		}
+	}
+	slices.SortFunc(list, func(a, b policy.Entry) int { return a.Stamp.Compare(b.Stamp) })
+	return list
 }
 
 // endLoss completes the tombstone of a declared loss. It returns an error if there is none.

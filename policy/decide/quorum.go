@@ -45,18 +45,17 @@ func (s *State) WasLost(site policy.SiteID) bool {
 // WrittenWhileLost reports whether an entry was written at a site while that site was declared
 // lost. Other sites ignore such entries, and so do the nodes of the site after its readmission.
 func (s *State) WrittenWhileLost(e policy.Entry) bool {
-	n, ok := s.ix.nodeOf[e.Stamp.Node]
-	if !ok || e.Kind.Info().AboutNodes || s.ix.nodes[n].site < 0 {
+	site := s.siteOfAuthor(e)
+	if site == "" || e.Kind.Info().AboutNodes {
 		return false
 	}
-	site := s.ix.sites[s.ix.nodes[n].site].ID
 	during := func(p policy.PastLoss) bool { return p.From.Compare(e.Stamp) < 0 && e.Stamp.Compare(p.Until) < 0 }
 	if slices.ContainsFunc(s.orders.losses[site].Earlier, during) {
 		return true
 	}
 	if s.IsLost(site) {
 		// Until the readmission, the nodes of the site still share their own orders.
-		elsewhere := s.ix.nodes[n].site != s.ix.ownSite()
+		elsewhere := s.ix.siteOf[site] != s.ix.ownSite()
 		return elsewhere && e.Stamp.Compare(s.orders.lost[site].Stamp) > 0
 	}
 	past := s.orders.pastLoss[site]

@@ -6,7 +6,7 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-// discardEntries removes the entries of a revoked key. The entries that they had replaced are gone.
+// discardEntries removes void or revoked entries. The entries that they had replaced are gone.
 func (st *step) discardEntries(keys []policy.EntryKey) {
 	for _, key := range keys {
 		delete(st.entries, key)

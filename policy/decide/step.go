@@ -29,7 +29,7 @@ type (
 	// Resynced has the complete set of entries after a node of a lost site was readmitted. It
 	// replaces all previous entries.
 	Resynced []policy.Entry
-	// Discarded has the entries of a revoked key, which are now deleted.
+	// Discarded has void entries or those of a revoked key, which are now deleted.
 	Discarded []policy.EntryKey
 	// Countersigned has stored entries whose countersigner has changed.
 	Countersigned []policy.Entry
