@@ -114,6 +114,7 @@ const (
 	AlarmNodeWaiting      AlarmCode = "node-waiting"
 	AlarmNodeIsolated     AlarmCode = "node-isolated"
 	AlarmFilesDiffer      AlarmCode = "node-files-differ"
+	AlarmAnswersDiffer    AlarmCode = "node-answers-differ"
 	AlarmClockSkew        AlarmCode = "node-clock-skew"
 	AlarmKeyInvalid       AlarmCode = "node-key-invalid"
 	AlarmMessagesRejected AlarmCode = "node-messages-rejected"

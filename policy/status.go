@@ -138,6 +138,9 @@ type MemberStatus struct {
 	SameAnswers bool      `json:"same_answers"` // its answers equal those of this node
 	SameConfig  bool      `json:"same_config"`  // true if its digest is unknown
 	SameZones   bool      `json:"same_zones"`
+	// DiffersSince is the time since which it has been reachable with other answers; zero if it has
+	// the same, or if either node waits for peers.
+	DiffersSince time.Time `json:"differs_since,omitzero"`
 }
 
 // BlockStatus is a simulated link failure.

@@ -150,6 +150,32 @@ func (v *view) nodeProblems() []Problem {
 	return slices.CompactFunc(list, func(a, b Problem) bool { return a.Cause == b.Cause })
 }
 
+// settleTime is the time in which an entry reaches all nodes that are connected, with a wide margin.
+const settleTime = 30 * time.Second
+
+// differentAnswers reports the nodes whose answers have differed from those of this node for long,
+// unless another problem names the reason.
+func (v *view) differentAnswers() []Problem {
+	var nodes []policy.NodeID
+	var since time.Time
+	for _, m := range v.Members {
+		lasts := !m.DiffersSince.IsZero() && v.Now.Sub(m.DiffersSince) >= settleTime
+		lost := v.site(m.Site).Lost || v.site(v.ownSite).Lost // a lost site keeps its own orders
+		if lasts && !lost && m.SameConfig {
+			nodes, since = append(nodes, m.Node), latest(since, m.DiffersSince)
+		}
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	return []Problem{{
+		Code: policy.AlarmAnswersDiffer, Cause: "differs/answers", Severity: policy.Warning, Since: since,
+		Fault:   policy.Fault{Title: fmt.Sprintf("%s gives other answers than %s", v.Node, words.And(nodes))},
+		Advice:  "Compare the clocks, and the orders in 'pharos status' on these nodes. Give or clear an order again that only some of them have.",
+		Command: "pharos cluster status",
+	}}
+}
+
 // faultProblems reports the faults of single nodes.
 func (v *view) faultProblems(reports []NodeReport) []Problem {
 	var list []Problem

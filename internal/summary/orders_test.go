@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -58,5 +59,26 @@ func TestEachKindOfOrderHasItsWords(t *testing.T) {
 	}
 	if w := Describe(policy.Order{Kind: "of-tomorrow", Key: "shop"}); w != (Wording{}) {
 		t.Errorf("an unknown kind reads %+v", w)
+	}
+}
+
+func TestLastingDifferenceOfAnswersIsAProblem(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*policy.Status)
+		want   bool
+	}{
+		"for a minute":        {func(*policy.Status) {}, true},
+		"during a failover":   {func(st *policy.Status) { st.Members[0].DiffersSince = noon.Add(-5 * time.Second) }, false},
+		"other configuration": {func(st *policy.Status) { st.Members[0].SameConfig = false }, false},
+		"its site is lost":    {func(st *policy.Status) { st.Sites[0].Lost = true }, false},
+		"this site is lost":   {func(st *policy.Status) { st.Sites[2].Lost = true }, false},
+	} {
+		st := threeSites(1)
+		st.Members[0].SameAnswers, st.Members[0].DiffersSince = false, noon.Add(-time.Minute)
+		tc.change(&st)
+		list := New(st, nil).Problems
+		if got := slices.ContainsFunc(list, func(p Problem) bool { return p.Title == "edge-r gives other answers than edge-a" }); got != tc.want {
+			t.Errorf("%s: found %+v, expected the problem: %t", name, list, tc.want)
+		}
 	}
 }

@@ -159,3 +159,28 @@ func TestVoidEntries(t *testing.T) {
 		giveLoss(t, s, s.IsLost("sb"), time.Unix(4000, 0))
 	}
 }
+
+func TestTimeOfDifferentAnswers(t *testing.T) {
+	s := threeVoters(time.Unix(1, 0))
+	same, other := [8]byte(s.rev.Digest[:8]), [8]byte{1}
+	for i, step := range []struct {
+		second int64
+		vote   Vote
+		since  int64 // 0: no difference
+	}{
+		{2, Vote{Digest: other}, 2},
+		{3, Vote{Digest: other}, 2},
+		{4, Vote{Digest: same}, 0},
+		{5, Vote{Digest: other, WaitingForPeers: true}, 0},
+		{6, Vote{Digest: other}, 6},
+		{60, Vote{Digest: other}, 60}, // it was unreachable meanwhile
+	} {
+		now, v := time.Unix(step.second, 0), step.vote
+		v.Node, v.Incarnation, v.Counter, v.TargetList = "b", 1, uint64(i+1), s.ix.targetListDigest
+		Step(s, Tick{}, now)
+		Step(s, VotesReceived{v}, now)
+		if got := s.Status(now).Members[1].DiffersSince; max(got.Unix(), 0) != step.since {
+			t.Errorf("second %d: found %v, expected second %d", step.second, got, step.since)
+		}
+	}
+}

@@ -28,6 +28,7 @@ type peer struct {
 	// States of the counted vote, in the order of this node's targets. Immutable, except for this node.
 	states        States
 	isolatedSince time.Time // zero if it does not consider itself isolated
+	differsSince  time.Time // first of the consecutive votes with other answers; zero if the last had the same
 	reasons       []Reason
 	synced        bool // this node has exchanged all entries with it since the start
 }
@@ -119,6 +120,7 @@ func (st *step) receiveVote(n int, v Vote) {
 	if !p.reachable || st.knowsList(v.TargetList) || st.now.Sub(counted.at) > listWait {
 		p.countLastVote()
 	}
+	st.compareAnswersWith(p)
 	if !p.reachable {
 		p.reachable, p.since = true, st.now
 		last, counted, old = Vote{}, countedVote{}, nil
@@ -153,6 +155,18 @@ func (st *step) receiveVote(n int, v Vote) {
 	st.recountChanged(old, p.states)
 	if st.lastFailure.After(lastVoteAt) {
 		st.recountFailing(p)
+	}
+}
+
+// compareAnswersWith updates the time since which a peer has other answers, by its new vote. It
+// must precede the change of p.reachable.
+func (s *State) compareAnswersWith(p *peer) {
+	waits := p.vote.WaitingForPeers || s.peerWait != nil // such a node has no answers yet
+	switch {
+	case waits, p.vote.Digest == [8]byte(s.rev.Digest[:8]):
+		p.differsSince = time.Time{}
+	case p.differsSince.IsZero(), !p.reachable:
+		p.differsSince = s.now
 	}
 }
 

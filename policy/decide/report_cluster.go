@@ -25,6 +25,9 @@ func (s *State) members(now time.Time) []policy.MemberStatus {
 			SameAnswers: v.Digest == [8]byte(s.rev.Digest[:8]),
 			SameConfig:  sameDigest(v.Config, s.ix.cfg.Digest), SameZones: sameDigest(v.Zones, s.zonesDigest),
 		}
+		if p.reachable && !m.SameAnswers {
+			m.DiffersSince = p.differsSince
+		}
 		if n == s.ix.self || v.Counter > 0 {
 			m.Digest = hex.EncodeToString(v.Digest[:])
 		}
