@@ -82,3 +82,14 @@ func TestLastingDifferenceOfAnswersIsAProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestOverrideDoesNotHideLostRedundancy(t *testing.T) {
+	for _, address := range []string{"10.1.0.0", "10.3.0.0", "192.0.2.99"} {
+		st := threeSites(1)
+		n := &st.Services[0].Names[0]
+		n.A, n.Override = []string{address}, "service/s000"
+		wantOnScreen(t, screenOf(st, NodeReport{}), "!redundancy")
+		fail(&st, "city-b", "503")
+		wantOnScreen(t, screenOf(st, NodeReport{}), "s000 has no redundancy")
+	}
+}

@@ -242,7 +242,7 @@ func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 	st.Services[0].Names[0].Override = "service/s000"
 	wantOnScreen(t, screenOf(st, NodeReport{}), "End the override, then fail back.", "→ pharos override clear --service s000")
 
-	st = threeSites(1) // an override hides the lack of redundancy
+	st = threeSites(1)
 	drain(&st, 1)
 	st.Services[0].Names[0].Override = "service/s000"
 	alone := policy.AlarmStatus{Code: policy.AlarmRunsAlone, Cause: "x", DependsOn: []policy.SiteID{"city-b"}, Command: "pharos databases"}

@@ -179,10 +179,10 @@ func (v *view) service(s *policy.ServiceStatus) Service {
 		out.Level, out.Note = policy.Critical, "down"+either(out.worksOverIPv6(), " over IPv4", "")
 	case out.Unchecked != "":
 		out.Level, out.Note = policy.Warning, "overridden, not checked"
-		out.bare = degraded && steered
+		out.bare = degraded
 	case out.override != "":
 		out.Note = v.overrideNote(out.override)
-		if degraded && (steered || v.isAway(out)) { // the override must not hide the failback
+		if degraded { // the service needs its endpoints again when the override ends
 			out.Level, out.bare = policy.Warning, true
 		}
 	case s.Follows != nil: // the alarms of the database report its redundancy
