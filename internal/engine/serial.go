@@ -2,6 +2,7 @@ package engine
 
 import (
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/zones/serial"
@@ -22,7 +23,7 @@ func (e *Engine) SerialCluster(nodes []policy.NodeID) serial.Cluster {
 	c.Quorum, c.Unreachable = e.State.Reach()
 	c.Shared, c.VoteTTL = e.State.SharesAnswers(), e.State.VoteTTL()
 	checksum, newest := e.steeringOrders()
-	c.Orders = checksum - e.ordersAtStart
+	c.Orders, c.NewestOrder = checksum-e.ordersAtStart, newest
 	c.OwnOrder = slices.Contains(reachable, newest.Node)
 	return c
 }
@@ -36,4 +37,16 @@ func (e *Engine) steeringOrders() (checksum uint64, newest policy.Stamp) {
 		}
 	}
 	return checksum, newest
+}
+
+// settledOrders returns the checksum of steeringOrders for a node that starts. It is one less if the
+// newest order was given just before the node stopped, so that this order counts as new: it may be in
+// no version yet.
+func (e *Engine) settledOrders(lastServed time.Time) uint64 {
+	checksum, newest := e.steeringOrders()
+	recent := lastServed.Sub(newest.Time()) <= 2*e.State.VoteTTL()
+	if recent && !lastServed.IsZero() {
+		return checksum - 1
+	}
+	return checksum
 }

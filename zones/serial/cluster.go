@@ -25,8 +25,10 @@ type Cluster struct {
 	// Split is set if a node is unreachable. It may still write versions for the same secondaries.
 	Split bool
 	// Orders is a checksum of the entries with which operators change answers. It is 0 while they
-	// are the same as at the start of the node.
+	// are the same as at the start of the node, unless one of them was given just before its stop.
 	Orders uint64
+	// NewestOrder is the stamp of the newest of them; zero if there is none.
+	NewestOrder policy.Stamp
 	// OwnOrder is set if the newest of them is from Self, or from a reachable node. At the end of a
 	// partition, the orders of the majority arrive before its nodes count as reachable.
 	OwnOrder bool

@@ -19,13 +19,16 @@ type Version struct {
 	// Bids is the number of times that a node without quorum may still outbid a secondary with a higher
 	// serial. It is 0 unless the version follows from an order that the majority may lack.
 	Bids uint8
+	// Order is Cluster.NewestOrder of its author.
+	Order policy.Stamp
 }
 
 // value is the value of policy.KindSerial.
 type value struct {
-	Digest  string `json:"digest"` // hexadecimal
-	Answers uint64 `json:"answers,omitzero"`
-	Bids    uint8  `json:"bids,omitzero"`
+	Digest  string       `json:"digest"` // hexadecimal
+	Answers uint64       `json:"answers,omitzero"`
+	Bids    uint8        `json:"bids,omitzero"`
+	Order   policy.Stamp `json:"order,omitzero"`
 }
 
 // VersionOf returns the version in an entry. An invalid digest equals that of no content, so the
@@ -36,6 +39,7 @@ func VersionOf(e policy.Entry) Version {
 	if e.Value.Decode(&stored) == nil {
 		if digest, err := hex.DecodeString(stored.Digest); err == nil && len(digest) == len(v.Digest) {
 			v.Digest, v.Answers, v.Bids = [32]byte(digest), stored.Answers, stored.Bids
+			v.Order = stored.Order
 		}
 	}
 	return v
@@ -43,7 +47,7 @@ func VersionOf(e policy.Entry) Version {
 
 // Entry returns the entry of a version of a zone, without a stamp.
 func (v Version) Entry(zone string) policy.Entry {
-	text, _ := json.Marshal(value{hex.EncodeToString(v.Digest[:]), v.Answers, v.Bids}) // these types always have an encoding
+	text, _ := json.Marshal(value{hex.EncodeToString(v.Digest[:]), v.Answers, v.Bids, v.Order}) // these types always have an encoding
 	return policy.Entry{Kind: policy.KindSerial, Key: zone, Author: "machine", Rank: v.Number, Value: text}
 }
 

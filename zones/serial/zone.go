@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/scloudstack/pharos/policy"
 )
 
 // Content identifies the zone as this node answers it now.
@@ -60,7 +62,7 @@ func (z *Zone) Step(c Cluster, newest Version, own Content, now time.Time) Effec
 	changed := newest.Number != z.newest.Number
 	z.newest = newest
 	z.followOrders(c, own, now)
-	z.frozen = !c.Quorum && z.bids() == 0
+	z.frozen = !c.Quorum && z.bids(c) == 0
 	z.withheld = lasting(z.withheld, z.frozen && !fx.Transfer && own.Digest != [32]byte{}, now)
 	interval := askInterval
 	if c.Split && own.Answers != 0 {
@@ -92,7 +94,10 @@ func (z *Zone) followOrders(c Cluster, own Content, now time.Time) {
 	if own.Digest == [32]byte{} {
 		return
 	}
-	changed := c.OwnOrder && c.Orders != z.orders && own.Answers != cmp.Or(z.answers, z.newest.Answers)
+	newOrder := c.OwnOrder && c.Orders != z.orders
+	// After a start, a difference from a version that already has the order has another cause.
+	inVersion := z.answers == 0 && z.newest.Order != (policy.Stamp{}) && z.newest.Order == c.NewestOrder
+	changed := newOrder && !inVersion && own.Answers != cmp.Or(z.answers, z.newest.Answers)
 	z.orders, z.answers = c.Orders, own.Answers
 	if changed {
 		z.ordered = now
@@ -119,9 +124,12 @@ func (z *Zone) orderIsSafe(c Cluster, now time.Time) bool {
 const maxBids = 60
 
 // bids returns how often this node may still outbid a secondary without quorum.
-func (z *Zone) bids() uint8 {
-	if !z.ordered.IsZero() {
+func (z *Zone) bids(c Cluster) uint8 {
+	switch {
+	case !z.ordered.IsZero():
 		return maxBids
+	case c.NewestOrder.Compare(z.newest.Order) < 0:
+		return 0 // the version has arrived before its order, whose answers this node would replace
 	}
 	return z.newest.Bids
 }
@@ -130,18 +138,20 @@ func (z *Zone) bids() uint8 {
 func (z *Zone) needsVersion(c Cluster, own Content, now time.Time) bool {
 	unasked := slices.ContainsFunc(z.secondaries, func(s *secondary) bool { return s.checked.IsZero() })
 	current, overtaken := z.newest.Digest == own.Digest, !z.overtaken.IsZero()
+	// The version of the order may be from before the loss of quorum.
+	lacksBids := !c.Quorum && !z.ordered.IsZero()
 	switch {
 	case z.storing, z.frozen, unasked:
 		return false
-	case c.Writer(z.name) != c.Self: // the writer may not reach the secondary
-		mayContest := c.Split && c.isCandidate(c.Self, z.name) && current
-		contestDue := overtaken && now.Sub(z.overtaken) >= contestInterval
-		return mayContest && contestDue
+	case c.Writer(z.name) != c.Self:
+		// The writer may not reach the secondary.
+		contestDue := c.Split && current && overtaken && now.Sub(z.overtaken) >= contestInterval
+		// A writer that has just started may not count the order.
+		orderDue := lacksBids && now.Sub(z.ordered) >= contestInterval
+		return c.isCandidate(c.Self, z.name) && (contestDue || orderDue)
 	}
 	// With quorum the bids end, so that they do not count in a later partition.
 	endsBids := c.Quorum && z.newest.Bids > 0
-	// The version of the order may be from before the loss of quorum.
-	lacksBids := !c.Quorum && !z.ordered.IsZero()
 	outdated := !current || overtaken
 	return outdated || endsBids || lacksBids
 }
@@ -170,9 +180,9 @@ func (z *Zone) propose(fx *Effects, c Cluster, own Content, now time.Time) {
 	} else {
 		z.repeats = 0
 	}
-	v := Version{Number: z.nextNumber(c, own), Digest: own.Digest, Answers: own.Answers}
+	v := Version{Number: z.nextNumber(c, own), Digest: own.Digest, Answers: own.Answers, Order: c.NewestOrder}
 	if !c.Quorum {
-		v.Bids = z.bids()
+		v.Bids = z.bids(c)
 		if !z.overtaken.IsZero() {
 			v.Bids--
 		}
