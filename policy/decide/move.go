@@ -231,11 +231,20 @@ func (st *step) needsMove(in *serviceInfo, c chain, ch choice, history []policy.
 		return true
 	}
 	for _, m := range history {
-		if was := c.history(m.Endpoint); m.Percent != was.Percent || m.SiteLoss && !was.SiteLoss {
+		was := c.history(m.Endpoint)
+		// Without a move, a node whose clock is behind would continue the ramp.
+		rampEnds := was.Ramp && !m.Ramp && st.timesRamp(in, c)
+		if rampEnds || m.Percent != was.Percent || m.SiteLoss && !was.SiteLoss {
 			return true
 		}
 	}
 	return false
+}
+
+// timesRamp reports whether this node may end a ramp for all nodes. A clock that may be ahead must
+// not cut it short, so such a node must have written the move, or have had it for the whole ramp.
+func (s *State) timesRamp(in *serviceInfo, c chain) bool {
+	return s.expiry.doubt == "" || s.now.Sub(c.receivedAt) >= in.Return.Over
 }
 
 func (in *serviceInfo) endpointIDs(set []bool) []policy.EndpointID {
@@ -399,6 +408,10 @@ func (st *step) moveCause(svc int, b bound, c chain, views []endpointView, ch ch
 			}
 			if m.Percent != c.history(m.Endpoint).Percent {
 				parts = append(parts, "a gate pauses or resumes a ramp")
+				break
+			}
+			if c.history(m.Endpoint).Ramp && !m.Ramp {
+				parts = append(parts, "the ramp of "+in.endpointName(in.epOf[m.Endpoint])+" has ended")
 				break
 			}
 		}
