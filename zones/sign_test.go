@@ -313,3 +313,26 @@ func TestSigningTime(t *testing.T) {
 		t.Errorf("alarms after 7 days: %v; after 8 days: %v; want only the latter", early, late)
 	}
 }
+
+func TestEarliestTime(t *testing.T) {
+	trusted := time.Date(2027, 1, 1, 23, 0, 0, 0, time.UTC)
+	ahead, none := trusted.AddDate(0, 2, 0), time.Time{}
+	doubted := policy.ClockVerdict{Doubt: policy.ClockJumped, Trusted: trusted}
+	for name, tc := range map[string]struct {
+		last, now time.Time
+		clock     policy.ClockVerdict
+		confirmed bool
+		want      time.Time
+	}{
+		"trusted clock":        {none, ahead, policy.ClockVerdict{}, false, none},
+		"small jump":           {none, trusted.Add(time.Hour), doubted, false, none},
+		"large jump":           {none, ahead, doubted, false, trusted},
+		"the doubt has ended":  {trusted, ahead, policy.ClockVerdict{}, false, trusted},
+		"a node confirms it":   {trusted, ahead, policy.ClockVerdict{}, true, none},
+		"others have the time": {trusted, ahead, policy.ClockVerdict{Doubt: policy.ClockDiffers, Trusted: trusted, Agreed: trusted}, false, none},
+	} {
+		if got := EarliestTime(tc.last, tc.now, tc.clock, tc.confirmed); !got.Equal(tc.want) {
+			t.Errorf("%s: found %v, expected %v", name, got, tc.want)
+		}
+	}
+}

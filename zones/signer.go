@@ -28,13 +28,39 @@ type Signer struct {
 	apex []byte
 	keys []*Key
 	day  int64
+	// since is a day on which all signatures are valid too, or day.
+	since int64
 }
 
 // NewSigner returns the signer for the day of now. keys must have at least one key, and all must be
 // of the same zone. Every key signs the DNSKEY RRset; the first key signs all others.
 func NewSigner(keys []*Key, now time.Time) *Signer {
 	apex, _ := NameToWire(keys[0].DNSKEY.Hdr.Name) // ReadKey has parsed it
-	return &Signer{apex: apex, keys: keys, day: dayOf(now)}
+	return &Signer{apex: apex, keys: keys, day: dayOf(now), since: dayOf(now)}
+}
+
+// ValidSince returns a signer whose signatures are also valid from an earlier time on. A zero time
+// changes nothing.
+func (s *Signer) ValidSince(t time.Time) *Signer {
+	wider := *s
+	if !t.IsZero() {
+		wider.since = min(s.day, dayOf(t))
+	}
+	return &wider
+}
+
+// EarliestTime returns the time for Signer.ValidSince, given the last such time. A clock that is
+// ahead looks like a downtime, so the last trusted time stays covered until another node confirms
+// the clock. The result is zero if no time is needed.
+func EarliestTime(last, now time.Time, clock policy.ClockVerdict, confirmed bool) time.Time {
+	const backdated = backdateDays * secondsPerDay * time.Second
+	switch {
+	case confirmed, !clock.Agreed.IsZero():
+		return time.Time{}
+	case last.IsZero() && now.Sub(clock.Trusted) > backdated:
+		return clock.Trusted // zero if the clock is trusted, or never was
+	}
+	return last
 }
 
 // FirstSigningTime returns the time to sign for at a start, before any other node has confirmed the clock.
@@ -78,18 +104,19 @@ func (s *Signer) Expires() time.Time {
 	return time.Unix((s.day-(renewalDays-1)+validityDays)*secondsPerDay, 0).UTC()
 }
 
-// Equal reports whether both have the same keys in the same order, and the same day. Either may be
+// Equal reports whether both have the same keys in the same order, and the same days. Either may be
 // nil.
 func (s *Signer) Equal(other *Signer) bool {
 	if s == nil || other == nil {
 		return s == other
 	}
-	return s.day == other.day && slices.EqualFunc(s.keys, other.keys, (*Key).equal)
+	return s.day == other.day && s.since == other.since && slices.EqualFunc(s.keys, other.keys, (*Key).equal)
 }
 
 // SignsLike reports whether other, which may be nil, gives an RRset the same signatures as s.
 func (s *Signer) SignsLike(other *Signer, owner []byte, typ uint16) bool {
 	return other != nil && s.renewed(owner, typ) == other.renewed(owner, typ) &&
+		s.firstDay(owner, typ) == other.firstDay(owner, typ) &&
 		slices.EqualFunc(s.keysFor(typ), other.keysFor(typ), (*Key).equal)
 }
 
@@ -119,6 +146,11 @@ func (s *Signer) renewed(owner []byte, typ uint16) int64 {
 	return s.day - (s.day+weekday)%renewalDays
 }
 
+// firstDay returns the day from which the signatures of an RRset are valid.
+func (s *Signer) firstDay(owner []byte, typ uint16) int64 {
+	return min(s.renewed(owner, typ), s.since) - backdateDays
+}
+
 // appendHead appends the rdata of an RRSIG record without the signature (RFC 4034 §3.1).
 func (s *Signer) appendHead(b []byte, k *Key, set RRset) []byte {
 	labels := uint8(0)
@@ -133,7 +165,7 @@ func (s *Signer) appendHead(b []byte, k *Key, set RRset) []byte {
 	b = append(b, k.DNSKEY.Algorithm, labels)
 	b = binary.BigEndian.AppendUint32(b, set.TTL)
 	b = binary.BigEndian.AppendUint32(b, uint32((day+validityDays)*secondsPerDay))
-	b = binary.BigEndian.AppendUint32(b, uint32((day-backdateDays)*secondsPerDay))
+	b = binary.BigEndian.AppendUint32(b, uint32(s.firstDay(set.Owner, set.Type)*secondsPerDay))
 	b = binary.BigEndian.AppendUint16(b, k.tag)
 	return append(b, s.apex...)
 }

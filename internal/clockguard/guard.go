@@ -106,6 +106,14 @@ func (g *Guard) AddVote(node policy.NodeID, sent time.Time, trusted bool, now ti
 // Trusted reports whether the node may delete and expire by the age that results from now.
 func (g *Guard) Trusted(now time.Time) bool { return g.Check(now).Doubt == "" }
 
+// Confirmed reports whether the clock is trusted, and another node has the same time.
+func (g *Guard) Confirmed(now time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	reachable, differing := g.compare(now)
+	return g.check(now).Doubt == "" && reachable > differing
+}
+
 // Check returns the verdict on a reading of the clock.
 func (g *Guard) Check(now time.Time) policy.ClockVerdict {
 	g.mu.Lock()

@@ -149,7 +149,7 @@ func (n *Node) build(settings *config.Settings, st disk.Stored) error {
 	n.mainFile = settings.Path
 	n.loadKeyHistory(settings.DataDir)
 	settings, wentBack := n.startSettings(settings, n.startsWithEarlyKeyStep(settings, st.Stamped))
-	n.current.signingTime = zones.FirstSigningTime(clockMemory(st).LastTrusted(st.Stamped), n.started)
+	n.current.signing = firstSigningTimes(clockMemory(st).LastTrusted(st.Stamped), n.started)
 	first := n.firstDeployment(settings)
 	n.keeper.Take(first.loadedZones())
 	n.current.running, n.current.rolledBack = first, wentBack

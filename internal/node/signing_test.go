@@ -76,7 +76,7 @@ func TestSignaturesAreRenewed(t *testing.T) {
 	r.start()
 	r.wantAnswer(addrA)
 	// The node returns from an outdated day to that of its clock by itself.
-	if err := r.node.renewSignatures(t.Context(), clock().AddDate(0, -1, 0)); err != nil {
+	if err := r.node.renewSignatures(t.Context(), signingTimes{present: clock().AddDate(0, -1, 0)}); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, func() error {
@@ -168,7 +168,7 @@ func TestKeysDoNotChangeOnTrial(t *testing.T) {
 
 // The node has last served at another time than its clock shows at the start.
 func TestStartWithAWrongClock(t *testing.T) {
-	for _, off := range []time.Duration{3 * 24 * time.Hour, -400 * 24 * time.Hour} {
+	for _, off := range []time.Duration{3 * 24 * time.Hour, 400 * 24 * time.Hour, -400 * 24 * time.Hour} {
 		r := newRig(t)
 		key, right := r.signZone(), clock().Add(-off)
 		d, _, err := disk.Open(r.data, func() time.Time { return right }, slog.New(slog.DiscardHandler))
@@ -185,6 +185,9 @@ func TestStartWithAWrongClock(t *testing.T) {
 		r.node.followDay(t.Context())
 		r.wantSigned("mail.shop.example.", key, right)
 		r.wantSigned("www.shop.example.", key, right)
+		if off > 0 { // the node may as well have been down for that time
+			r.wantSigned("www.shop.example.", key, clock())
+		}
 	}
 }
 

@@ -31,7 +31,7 @@ type nodeState struct {
 	failure         *api.ReloadFailure
 	rolledBack      time.Time // time when an unconfirmed configuration was rolled back; zero if the file on disk is in use
 
-	signingTime time.Time // zones are signed for its day; see zones.SigningTime
+	signing signingTimes
 }
 
 func (n *Node) state() nodeState {
