@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/cluster"
@@ -64,4 +65,30 @@ func (n *Node) awaitUpdate(ctx context.Context, stamps []policy.Stamp) []policy.
 	}
 	acks, _ := n.collectAcks(context.WithoutCancel(ctx), ctx.Done(), api.WaitReachable, stamps) // it fails only while the node stops
 	return words.Each(acks.awaited(api.WaitReachable), func(p cluster.Peer) policy.NodeID { return p.Node })
+}
+
+// withoutUnservedTexts removes the acknowledgments of TXT values that this node has stored, but does
+// not answer with: it has not loaded their key, or does not serve their name.
+func (l *loop) withoutUnservedTexts(due []cluster.AckDue) []cluster.AckDue {
+	set := l.deployed.settings
+	if !set.Node.Roles.DNS || set.Observe {
+		return due
+	}
+	unserved := map[policy.Stamp]bool{}
+	for s := range l.Replica.Entries(policy.KindText) {
+		var t policy.Text
+		if s.Entry.Expires.IsZero() || !isDue(due, s.Entry.Stamp) || s.Entry.Value.Decode(&t) != nil {
+			continue // an entry without an expiry deletes a value
+		}
+		hasKey := slices.Contains(set.Policy.TextKeys[t.Name], t.Key)
+		unserved[s.Entry.Stamp] = !hasKey || !l.deployed.servesTexts(t.Name)
+	}
+	return words.Each(due, func(d cluster.AckDue) cluster.AckDue {
+		d.Stamps = slices.DeleteFunc(slices.Clone(d.Stamps), func(s policy.Stamp) bool { return unserved[s] })
+		return d
+	})
+}
+
+func isDue(due []cluster.AckDue, stamp policy.Stamp) bool {
+	return slices.ContainsFunc(due, func(d cluster.AckDue) bool { return slices.Contains(d.Stamps, stamp) })
 }
