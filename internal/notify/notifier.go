@@ -65,7 +65,7 @@ func New(host Host, started time.Time) *Notifier {
 		History: newHistory(), Retry: time.Minute,
 		Rules: Rules{
 			Raise: 3 * time.Second, Gather: 3 * time.Second, Provisional: 10 * time.Second, Recover: time.Minute, Ease: 5 * time.Minute,
-			Clear: 5 * time.Second, Start: 30 * time.Second, MoveAge: 15 * time.Minute, Acks: true,
+			Clear: 5 * time.Second, Start: 30 * time.Second, MoveAge: 15 * time.Minute, Acks: true, Repeat: true,
 		},
 		host: host, offered: make(chan status), tracker: tracker{started: started}, outbox: outbox{delivered: records{}},
 	}

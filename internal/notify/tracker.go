@@ -16,6 +16,9 @@ import (
 // different times.
 const causeTime = 10 * time.Second
 
+// outagePause is the shortest time between two outages that count separately.
+const outagePause = 5 * time.Second
+
 // Rules select the changes that are worth a report.
 type Rules struct {
 	Raise time.Duration // a problem must last so long: new votes take a while to reach all nodes
@@ -29,6 +32,7 @@ type Rules struct {
 	Start   time.Duration // nothing is cleared so long after a start: reports of other nodes are missing
 	MoveAge time.Duration // an older failover is not reported
 	Acks    bool          // acknowledged problems are not reported
+	Repeat  bool          // a new outage is reported even if the end of the last one was not
 }
 
 // records has the last report about each problem, or each of its items, and about the moves of each
@@ -68,6 +72,7 @@ type sighting struct {
 	staged time.Time // first observation of this stage
 	last   time.Time // last observation in which it was present, or its state unknown
 	gone   time.Time // first observation after last; zero if there is none
+	ended  time.Time // start of the last pause between two outages; zero if there was none
 
 	severity policy.Severity // a change counts as a new stage
 
@@ -118,9 +123,20 @@ func (t *tracker) observe(view summary.Summary, decision policy.Status, reported
 			if t.unknown(r) {
 				s.last, s.gone = now, time.Time{}
 			}
+			if t.outageHasEnded(r, s) {
+				s.ended = s.gone
+			}
 			t.sightings[key] = s
 		}
 	}
+}
+
+// outageHasEnded reports whether a service or a site has worked for so long that its next failure
+// is a new outage, even if no node reports the end of this one.
+func (t *tracker) outageHasEnded(r policy.Sent, s sighting) bool {
+	// After a start, a site that is down is not known as such at once. A service is then unknown.
+	outage := r.Code == policy.AlarmServiceDown || r.Code == policy.AlarmSiteDown && s.observed
+	return outage && t.decision.HasQuorum && !s.gone.IsZero() && t.view.Now.Sub(s.gone) >= outagePause
 }
 
 // observeEffects updates the times at which warnings were effects of other problems.
@@ -184,6 +200,9 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 		spreading, overdue := false, false
 		for _, item := range itemsOf(p) {
 			s, old := t.sightings[item.Cause], reported[item.Cause]
+			if rules.Repeat && open(old) && old.Since.Before(s.ended) {
+				old.Cleared = true // the record is that of an earlier outage
+			}
 			since, first, delay := s.began, s.first, rules.Raise
 			same := p.Stage == old.Stage && p.Severity == old.Severity
 			switch {
@@ -202,7 +221,7 @@ func (t *tracker) raised(reported records, rules Rules) []change {
 			overdue = overdue || age >= delay+rules.Gather
 			c.since, c.problem.Items = since, append(c.problem.Items, item)
 			c.records[item.Cause] = policy.Sent{
-				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: cmp.Or(p.Since, s.first), Number: old.Number + 1, Stage: p.Stage,
+				Problem: p.Cause, Item: item.Name, Reporter: p.Reporter, Since: latest(cmp.Or(p.Since, s.first), s.ended), Number: old.Number + 1, Stage: p.Stage,
 				Code: p.Code, Severity: p.Severity, Peak: peakAbove(p.Severity, old), Title: p.Title, Detail: p.Explanation(),
 			}
 		}
