@@ -53,29 +53,33 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 		list = append(list, run.fenceAlarms(cfg, status.Now)...)
 	}
 	for _, p := range cfg.Plans {
-		if f := checks[p.Name]; len(f.Obstacles) > 0 && !all.ranSince(cfg, p, f.At) {
+		f := checks[p.Name]
+		faulty := len(f.Obstacles) > 0 || f.stranded != ""
+		if faulty && !all.ranSince(cfg, p, f.At) {
 			list = append(list, f.alarm(p))
 		}
 	}
 	return list
 }
 
-// alarm returns the alarm about a regular dry run that has found obstacles.
+// alarm returns the alarm about a regular dry run that has found obstacles or stranded files.
 func (f Forecast) alarm(p Plan) policy.AlarmStatus {
-	first := f.Obstacles[0]
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing, DependsOn: append(slices.Clone(p.From), p.To),
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("a %s of plan %s would fail", f.Verb(), p.Name),
-			Reason: first.Text,
-			Error:  first.Error,
-			Detail: first.Remedy,
-		},
+		Fault:   policy.Fault{Title: fmt.Sprintf("files of plan %s are copied from a metro that does not serve", p.Name)},
 		Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
 	}
-	if f.repair != nil {
+	if len(f.Obstacles) > 0 {
+		first := f.Obstacles[0]
+		a.Fault = policy.Fault{Title: fmt.Sprintf("a %s of plan %s would fail", f.Verb(), p.Name), Reason: first.Text, Error: first.Error, Detail: first.Remedy}
+	}
+	switch {
+	case f.repair != nil:
 		a.Remedy = fmt.Sprintf("new files of %s are not copied. Move the data to the site that serves", words.And(p.Services))
 		a.Detail, a.Command = "", f.repair.command()
+	case f.stranded != "":
+		a.Remedy = fmt.Sprintf("new files of %s are not copied: a dataset has its source in another metro. Compare the sources with the answers", words.And(p.Services))
+		a.Detail, a.Command = "", "pharos replication status"
 	}
 	return a
 }

@@ -48,6 +48,7 @@ type Forecast struct {
 
 	compared []Database // see FullDryRun
 	failing  time.Time  // time of the first regular check in a row that found an obstacle
+	stranded Kind       // see Runner.strandedFiles
 	repair   *Request   // the run that ends the obstacles of a regular check; nil if there is none
 }
 
@@ -130,14 +131,20 @@ func (f *Forecast) expectOutage(all records, p *Plan) {
 	}
 }
 
-// checkPlans repeats the dry run of each plan until ctx ends: soon, if the last dry run found an obstacle.
+// checkPlans repeats the dry run of each plan until ctx ends: soon, if the last dry run found an obstacle,
+// and at once if its files and its services part or meet.
 func (r *Runner) checkPlans(ctx context.Context) {
-	for supervise.Sleep(ctx, recheckInterval) { // after a start, the state of the cluster is not known yet
+	for passed := directionInterval; supervise.Sleep(ctx, directionInterval); passed += directionInterval {
+		if passed < recheckInterval {
+			continue // after a start, the state of the cluster is not known yet
+		}
 		for _, p := range r.config().Plans {
 			r.mu.Lock()
 			last := r.checks[p.Name]
 			r.mu.Unlock()
-			if len(last.Obstacles) == 0 && time.Since(last.At) < checkInterval {
+			outdated := len(last.Obstacles) > 0 || time.Since(last.At) >= checkInterval
+			due := outdated && passed%recheckInterval == 0
+			if !due && r.strandedFiles(ctx, p) == last.stranded {
 				continue
 			}
 			f, err := r.checkPlan(ctx, p)
@@ -159,13 +166,13 @@ func (r *Runner) checkPlans(ctx context.Context) {
 // is an alarm already. There is none during a run either: its obstacles would outlast the run.
 func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	status, err := r.cluster.State(ctx)
-	if err != nil || slices.ContainsFunc(status.Sites, func(s policy.SiteStatus) bool { return siteLost(status, s.Site) }) {
+	if err != nil || anySiteLost(status) {
 		return Forecast{}, err
 	}
 	began, kind := time.Now(), Switchover
 	x := r.dryExecution(p, &Run{From: p.From, To: p.To})
 	defer x.close()
-	repair := r.runToServices(ctx, p, status)
+	repair := r.moveToServices(ctx, p, status)
 	if p.InPlace() {
 		kind = Failover // it has no planned run
 	} else if repair != nil {
@@ -179,6 +186,9 @@ func (r *Runner) checkPlan(ctx context.Context, p Plan) (Forecast, error) {
 	}
 	r.addLastDifferences(&f)
 	if repair != nil {
+		f.stranded = repair.Kind
+	}
+	if repair != nil && r.maySuggestMove(p) {
 		if tried, err := r.DryRun(ctx, *repair); err == nil && len(tried.Obstacles) == 0 {
 			f.repair = repair
 		}
@@ -198,19 +208,47 @@ func (r records) ranSince(cfg Config, p Plan, since time.Time) bool {
 	})
 }
 
-// runToServices returns the planned run that moves the data of a plan to its services, if a
+func anySiteLost(status policy.Status) bool {
+	return slices.ContainsFunc(status.Sites, func(s policy.SiteStatus) bool { return siteLost(status, s.Site) })
+}
+
+// strandedFiles returns the kind of the run of moveToServices. It is "" if there is none, or if
+// checkPlan has no result now. It asks no server, so it can run often.
+func (r *Runner) strandedFiles(ctx context.Context, p Plan) Kind {
+	if !slices.ContainsFunc(p.Datasets, func(d replication.Dataset) bool { return d.Service == "" }) {
+		return "" // the state is costly with many services
+	}
+	status, err := r.cluster.State(ctx)
+	if err != nil || anySiteLost(status) {
+		return ""
+	}
+	move := r.moveToServices(ctx, p, status)
+	if move == nil {
+		return ""
+	}
+	all, err := readRecords(ctx, r.cluster)
+	if err != nil || all.ranSince(r.config(), p, time.Now()) {
+		return ""
+	}
+	return move.Kind
+}
+
+// maySuggestMove reports whether the run of moveToServices can harm no data.
+func (r *Runner) maySuggestMove(p Plan) bool {
+	if len(p.Restorable) > 0 {
+		return false // the run would replace data at the site that serves
+	}
+	// The services of another plan may use the source.
+	sharesDataset := func(other Plan) bool { return other.Name != p.Name && overlap(other.datasetNames(), p.datasetNames()) }
+	return !slices.ContainsFunc(r.config().Plans, sharesDataset)
+}
+
+// moveToServices returns the planned run that moves the data of a plan to its services, if a
 // dataset is copied from the other metro. Otherwise it returns nil. A run at a lost site leaves
 // that state: its orders are void, but the stores keep the new direction.
-func (r *Runner) runToServices(ctx context.Context, p Plan, status policy.Status) *Request {
+func (r *Runner) moveToServices(ctx context.Context, p Plan, status policy.Status) *Request {
 	if len(p.Services) == 0 || p.InPlace() {
 		return nil
-	}
-	if len(p.Restorable) > 0 {
-		return nil // the run would replace data at the site that serves
-	}
-	sharesDataset := func(other Plan) bool { return other.Name != p.Name && overlap(other.datasetNames(), p.datasetNames()) }
-	if slices.ContainsFunc(r.config().Plans, sharesDataset) {
-		return nil // the services of the other plan may use the source
 	}
 	for _, run := range []Run{
 		{Request: Request{Plan: p.Name, Kind: Switchover, Author: "machine"}, From: p.From, To: p.To},

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,8 +68,8 @@ func TestNoRunTakesFilesFromAnotherPlan(t *testing.T) {
 		other := Plan{Name: "other", Datasets: w.plan.Datasets}
 		for want, plans := range map[bool][]Plan{true: {w.plan}, false: {w.plan, other}} {
 			r := New(Config{Plans: plans}, console.cluster, slog.New(slog.DiscardHandler))
-			if found := r.runToServices(ctx, w.plan, status); (found != nil) != want {
-				t.Errorf("with %d plans: found %+v, expected a run: %t", len(plans), found, want)
+			if found := r.moveToServices(ctx, w.plan, status); found == nil || r.maySuggestMove(w.plan) != want {
+				t.Errorf("with %d plans: found %+v, expected a run that is suggested: %t", len(plans), found, want)
 			}
 		}
 	})
@@ -128,8 +129,29 @@ func TestNoRunMovesFilesThatFollowAService(t *testing.T) {
 			p.Datasets[i].Service = "shop"
 		}
 		r := New(Config{Plans: []Plan{p}}, console.cluster, slog.New(slog.DiscardHandler))
-		if found := r.runToServices(ctx, p, status); found != nil {
+		if found := r.moveToServices(ctx, p, status); found != nil {
 			t.Errorf("found %+v, expected no run", found)
+		}
+	})
+}
+
+// No run is suggested for such a plan, but its files are not copied either.
+func TestStrandedFilesRaiseAnAlarmSoon(t *testing.T) {
+	prepare := func(w *world) { w.plan.Databases = nil }
+	simulate(t, schedule{engine: database.MariaDB}, prepare, func(ctx context.Context, w *world) {
+		r := w.console()
+		r.mu.Lock()
+		r.cfg.Plans = []Plan{w.plan, {Name: "other", From: w.plan.From, To: w.plan.To, Datasets: w.plan.Datasets}}
+		r.mu.Unlock()
+		for _, source := range []policy.SiteID{"city-a", "remote", "city-a"} {
+			time.Sleep(time.Minute + time.Second)
+			w.locked(func() { w.files.source = source })
+			time.Sleep(5 * time.Second)
+			list := slices.DeleteFunc(r.Alarms(ctx), func(a policy.AlarmStatus) bool { return a.Cause != "plan/p" })
+			warns := len(list) == 1 && strings.Contains(list[0].Remedy, "are not copied") && list[0].Command == "pharos replication status"
+			if warns != (source == "remote") || !warns && len(list) > 0 {
+				t.Errorf("with the source %s: found %+v", source, list)
+			}
 		}
 	})
 }

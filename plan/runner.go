@@ -23,6 +23,8 @@ const (
 	settleTime      = replicaset.SettleTime
 	checkInterval   = 10 * time.Minute // between two dry runs of each plan
 	recheckInterval = 30 * time.Second // the same, if the last dry run found an obstacle
+	// directionInterval is the time between two calls of strandedFiles. It divides recheckInterval.
+	directionInterval = 3 * time.Second
 )
 
 // Runner executes the runs that this node owns.
