@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // health has the checks of this node, the votes of all nodes, and the health and the quorum that
@@ -289,12 +290,24 @@ func (st *step) endIsolation() {
 
 func (st *step) startIsolation() {
 	st.isolatedSince = st.now
-	st.logChange("node", string(st.ix.cfg.Self), "not isolated", "isolated", "all of its checks fail")
+	st.logChange("node", string(st.ix.cfg.Self), "not isolated", "isolated", st.isolationReason())
 	for i := range st.targets {
 		st.targets[i].resetState(st.now)
 	}
 	st.setIsolated(true)
 	st.touchAll()
+}
+
+// isolationReason names a failed check. An isolated node logs no other result, because it marks no
+// target down.
+func (h *health) isolationReason() string {
+	const all = "all of its checks fail"
+	for i, tg := range h.targets {
+		if h.probed[i] && tg.checked {
+			return all + ", such as " + h.ix.targets[i].Label + words.Prefix(": ", tg.reason)
+		}
+	}
+	return all
 }
 
 // setIsolated sets whether this node's votes count.

@@ -1,6 +1,8 @@
 package decide
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,5 +71,19 @@ func TestReloadWhileIsolated(t *testing.T) {
 		if sv.NoneUp {
 			t.Errorf("service %s was found down by a blind node", sv.Service)
 		}
+	}
+}
+
+// The line is the first about any check, so it must have the evidence.
+func TestIsolationAtTheStartNeedsAllResults(t *testing.T) {
+	s, fx := Start(bigConfig(1), Stored{}, epochStart)
+	for _, id := range fx.Probe {
+		if !s.isolatedSince.IsZero() {
+			t.Fatalf("the node is isolated before the result of %s", id)
+		}
+		fx = Step(s, Observed{{Target: id, At: epochStart, Outcome: policy.Refused, Reason: "connection refused"}}, epochStart)
+	}
+	if !slices.ContainsFunc(fx.Changes, func(c Change) bool { return c.After == "isolated" && strings.HasSuffix(c.Why, ": connection refused") }) {
+		t.Errorf("found %+v, expected the isolation with a failed check", fx.Changes)
 	}
 }
