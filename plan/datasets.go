@@ -80,7 +80,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		case err != nil:
 			a.obstacles = append(a.obstacles, words.Failure("the source of "+d.Name+" is unknown", err).Until("see pharos replication status "+d.Name))
 		case source == r.run.To:
-			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), "to complete the move, see "+r.run.costWithoutSource()))
+			a.obstacles = append(a.obstacles, words.NewObstacle(fmt.Sprintf("%s is already copied from %s", d.Name, r.run.To), r.remedyForReversed(status, d)))
 		case !inSync && !catchesUp(at):
 			a.obstacles = append(a.obstacles, state.Of(fmt.Sprintf("%s at %s", d.Name, r.run.To)).Until("see pharos replication status "+d.Name))
 		case at.Copied == 0 && r.plan.RollbackAfter > 0 && at.Took >= r.plan.RollbackAfter:
@@ -93,6 +93,17 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 		}
 	}
 	return a, nil
+}
+
+// remedyForReversed returns the next step for a dataset that is already copied from the target of a
+// planned run.
+func (r *datasets) remedyForReversed(status policy.Status, d replication.Dataset) string {
+	overridden := func(n policy.NameStatus) bool { return n.Override != "" }
+	// An unplanned run could lose the data that is still intact at the source.
+	if d.Service != "" && slices.ContainsFunc(service(status, policy.ServiceID(d.Service)).Names, overridden) {
+		return fmt.Sprintf("it follows the override of %s, so clear that first: see pharos override list", d.Service)
+	}
+	return "to complete the move, see " + r.run.costWithoutSource()
 }
 
 // catchesUp reports whether a copy that is behind only needs time.

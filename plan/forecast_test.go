@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the
@@ -154,4 +155,14 @@ func TestStrandedFilesRaiseAnAlarmSoon(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestOverrideThatHasTurnedFilesEndsBeforeARun(t *testing.T) {
+	r := &datasets{execution: &execution{run: &Run{Request: Request{Plan: "p", Kind: Switchover}}}}
+	for override, want := range map[string]string{"": "pharos failover", "service/shop": "pharos override list"} {
+		status := policy.Status{Services: []policy.ServiceStatus{{Service: "shop", Names: []policy.NameStatus{{Override: override}}}}}
+		if got := r.remedyForReversed(status, replication.Dataset{Service: "shop"}); !strings.Contains(got, want) {
+			t.Errorf("with the override %q: found %q, expected %q", override, got, want)
+		}
+	}
 }
