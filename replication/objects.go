@@ -33,7 +33,7 @@ func (objectMethod) own(ctx context.Context, j *job, home target) bool {
 
 func (m objectMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
 	o := m.options(j, r, p)
-	pass, err := j.openPass(ctx, r, &o)
+	pass, before, err := j.openPass(ctx, r, &o)
 	if err != nil {
 		return result{err: err, update: func(*State) {}}
 	}
@@ -45,6 +45,9 @@ func (m objectMethod) run(ctx context.Context, j *job, r request, p *meter.Progr
 		pass.Begin(&s.Findings, s.CompleteTo.IsZero(), !s.Troubled.IsZero())
 	})
 	done, err := pass.Run(ctx)
+	if err := before.advance(ctx, done.Copied > 0, err == nil || r.accept); err != nil && ctx.Err() == nil {
+		j.log.Warn("the generation of a copy can't be stored", "error", err)
+	}
 	update := func(s *State) {
 		if r.full {
 			s.finishFull(r.remainder.Started, done, err)
@@ -93,17 +96,17 @@ func (m objectMethod) options(j *job, r request, p *meter.Progress) objects.Opti
 	return o
 }
 
-// openPass opens the stores of a run, adds them to the options, and returns the pass. The store with the lease is open
-// already.
-func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*objects.Pass, error) {
+// openPass opens the stores of a run, adds them to the options, and returns the pass and the generations of the stores.
+// The store with the lease is open already.
+func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*objects.Pass, generations, error) {
 	from, to, err := j.ends(r.direction)
 	if err != nil {
-		return nil, err
+		return nil, generations{}, err
 	}
 	home := j.dataset.record(j.target, r.home.Store)
 	known, err := j.knownDirection(ctx)
 	if err := cmp.Or(err, follow(ctx, r.direction, known, home)); err != nil {
-		return nil, err
+		return nil, generations{}, err
 	}
 	written, other := r.home, record{}
 	if to.Name == j.target.Name {
@@ -116,18 +119,23 @@ func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*obj
 		err = agree(ctx, r.direction, home, other)
 	}
 	if err != nil {
-		return nil, err
+		return nil, generations{}, err
 	}
 	o.Features, err = written.currentFeatures(ctx)
 	if err != nil {
-		return nil, err
+		return nil, generations{}, err
 	}
-	atTarget := j.dataset.record(to, written.Store)
+	atSource, atTarget := j.dataset.record(from, o.From.Store), j.dataset.record(to, written.Store)
+	before, err := readGenerations(ctx, atSource, atTarget)
+	if err != nil {
+		return nil, generations{}, err
+	}
+	o.SourceIsOlder, o.TargetIsOlder = before.checkSource, before.targetIsOlder()
 	o.To, o.Target = written.Place, to.Name
 	o.Confirm = func(ctx context.Context) error { return atTarget.confirm(ctx, r.direction) }
 	pass := objects.NewPass(*o)
 	if j.dataset.Service == "" {
-		return pass, nil
+		return pass, before, nil
 	}
 	writable := func(needed bool) (objects.Place, store.Features) {
 		if from.Name == j.target.Name {
@@ -140,7 +148,7 @@ func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*obj
 		}
 		return o.From, store.Features{}
 	}
-	return pass, pass.Collect(ctx, j.dataset.record(from, o.From.Store).ledger(), atTarget.ledger(), from.Dir != "", writable)
+	return pass, before, pass.Collect(ctx, atSource.ledger(), atTarget.ledger(), from.Dir != "", writable)
 }
 
 // finishFull sets the result of a full run, or of a part of it. If it was blocked or failed as a whole, it is repeated.

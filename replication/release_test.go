@@ -16,7 +16,7 @@ import (
 
 func TestFieldsOfReleases(t *testing.T) {
 	testkit.KeepsFields(t, map[string]any{
-		"state": State{}, "orders": Orders{}, "seen": remembered{},
+		"state": State{}, "orders": Orders{}, "seen": remembered{}, "generation": generation{},
 	})
 }
 

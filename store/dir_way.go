@@ -58,6 +58,15 @@ func (f folder) sub(name string) (folder, error) {
 	return folder{file}, err
 }
 
+// sync writes the names in the folder to the disk.
+func (f folder) sync() error {
+	file, err := f.open(".", os.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), file.Close())
+}
+
 // names returns the names of all entries. It is for the small folders in Folder.
 func (f folder) names() ([]string, error) {
 	file, err := f.open(".", os.O_RDONLY)

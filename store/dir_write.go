@@ -187,7 +187,11 @@ func (w *way) placeFile(f file, wanted permissions, o owner) error {
 	if err := setMode(f.File, mode, o); err != nil {
 		return err
 	}
-	return w.change(func(to folder) error { return unix.Renameat(f.folder.fd(), f.name, to.fd(), w.name) })
+	rename := func(to folder) error { return unix.Renameat(f.folder.fd(), f.name, to.fd(), w.name) }
+	if strings.HasPrefix(w.key, Generations) {
+		return cmp.Or(f.Sync(), w.change(rename), w.last().sync())
+	}
+	return w.change(rename)
 }
 
 // lockWayTo takes the lock, and returns the way to a key with the folders that exist.

@@ -19,6 +19,10 @@ const Folder = ".pharos/"
 // Leases is the prefix of the leases in a store.
 const Leases = Folder + "lease/"
 
+// Generations is the prefix of the objects that show whether a store has gone back in time. A directory
+// writes them to its disk at once: otherwise a loss of power would look the same.
+const Generations = Folder + "generation/"
+
 // Absent is the condition of a write that must not replace an object.
 const Absent = "*"
 

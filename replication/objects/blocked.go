@@ -45,6 +45,22 @@ func (r *Pass) duringRestore(ctx context.Context) (*BlockedError, error) {
 	return nil, nil
 }
 
+// olderSource returns a reason not to apply the changes if the source has gone back in time, however few they are.
+func (r *Pass) olderSource(ctx context.Context) (*BlockedError, error) {
+	b := r.pending()
+	changes := b.Overwrites + b.Deletes + len(r.folders.removable)
+	// An empty source has a reason of its own.
+	if r.opts.SourceIsOlder == nil || changes == 0 || r.sources == 0 {
+		return nil, nil
+	}
+	older, err := r.opts.SourceIsOlder(ctx)
+	if err != nil || !older {
+		return nil, err
+	}
+	b.Reason = "the source is older than its copy, or was replaced: mount the right disk, or restore the newer files from the copy"
+	return b, nil
+}
+
 // tooMany reports whether some changes among all objects exceed max_change.
 func (r *Pass) tooMany(some, all int64) bool {
 	return all >= countedFrom && float64(some) > r.opts.MaxChange*float64(all)
@@ -58,8 +74,6 @@ func (r *Pass) blockReason() *BlockedError {
 		count, found.Differing = count-r.differing.Load(), 0
 	}
 	switch {
-	case r.opts.Accept:
-		return nil
 	case r.sources == 0 && r.targets > 0:
 		b.Reason = "source is empty, nothing deleted"
 	case r.tooMany(count, int64(r.targets)):

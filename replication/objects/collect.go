@@ -209,7 +209,7 @@ func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
 }
 
 // relateMissing returns newer if an object was deleted at a former source. An object that the store may have lost with its
-// power, or with its whole disk, is not deleted. Nor is an original in a directory: it looks old if its folder was renamed.
+// power, its disk or a revert is not deleted. Nor is an original in a directory: it looks old if its folder was renamed.
 func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	sameDisk := !c.target.Stores[c.target.Name].Used.IsZero()
@@ -217,7 +217,7 @@ func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 		return unrelated, nil
 	}
 	beforeReversal := p.source.Modified.Before(r.opts.Since)
-	if !sameDisk || !beforeReversal {
+	if !sameDisk || r.opts.TargetIsOlder || !beforeReversal {
 		return unrelated, nil
 	}
 	ours, copied, err := r.from.version(ctx, c.source.Name, p.source)

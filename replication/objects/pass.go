@@ -36,6 +36,11 @@ type Options struct {
 	// Confirm must return an error if the direction was changed after the pass began. It is called
 	// between the listings and the first overwrite or delete.
 	Confirm func(context.Context) error
+	// SourceIsOlder reports whether the target has changes from a later state of the source. It is
+	// called like Confirm, and may be nil.
+	SourceIsOlder func(context.Context) (bool, error)
+	// TargetIsOlder reports that the target has gone back in time, so it lacks objects that nobody has deleted.
+	TargetIsOlder bool
 	// MayWait reports whether the pass may go on waiting for a backup that holds the target: see MarkerKey.
 	// It is called again and again. If it is nil, the pass never waits.
 	MayWait func() bool
@@ -250,7 +255,14 @@ func (r *Pass) checkChanges(ctx context.Context) (*BlockedError, error) {
 	if r.partial {
 		r.dropDeletes()
 	}
-	if blocked := r.blockReason(); blocked != nil || r.opts.Accept {
+	if r.opts.Accept {
+		return nil, nil
+	}
+	// It comes first: an operator who accepts many changes must know that they are old.
+	if blocked, err := r.olderSource(ctx); blocked != nil || err != nil {
+		return blocked, err
+	}
+	if blocked := r.blockReason(); blocked != nil {
 		return blocked, nil
 	}
 	return r.duringRestore(ctx)
