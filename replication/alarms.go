@@ -229,7 +229,7 @@ func (d Dataset) overdue(s Status) (lastRun, at time.Time) {
 // BlockedCommand returns the command that lists the changes which block a copy. If there are none,
 // the command shows the reason, or renews the control record.
 func (s Status) BlockedCommand() string {
-	if s.Untrusted {
+	if s.Untrusted && !s.Vanished { // a new record would let runs fill the mount point
 		return renewCommand(s.Dataset)
 	}
 	if s.Overwrites+s.Deletes == 0 {

@@ -229,7 +229,7 @@ func (r *Replicator) active(dataset string) (Config, Dataset, error) {
 
 // SetSource makes a store the source of a dataset, from which all its other stores are copied. It returns when the new
 // source has the record. From then on, no run overwrites or deletes anything there. Stores that do not answer get the
-// record later. Records that can't be trusted are replaced.
+// record later. Records that can't be trusted are replaced, except for those of targets that have vanished.
 //
 // For a Movable dataset, name is the site of a place. It returns when any store has the record.
 func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direction, error) {
@@ -247,6 +247,8 @@ func (r *Replicator) SetSource(ctx context.Context, dataset, name string) (Direc
 	}
 	errs := d.eachStore(ctx, func(ctx context.Context, i int, at record) error {
 		switch {
+		case errors.Is(unread[i], errVanished) && d.Stores()[i].Name != name:
+			return unread[i] // a new record would let runs fill its mount point
 		case now.Since.IsZero() && !errors.Is(unread[i], store.ErrUntrusted):
 			return nil // the configured direction was never changed
 		case !answered(unread[i]):

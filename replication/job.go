@@ -549,7 +549,8 @@ func (j *job) setResult(s *State, r request, res result, start time.Time) {
 // finish sets the condition after a run.
 func (s *State) finish(err error, start time.Time) {
 	s.Condition, s.Previous, s.Reason, s.Failed = InSync, "", "", nil
-	s.Overwrites, s.Deletes, s.Pending, s.Untrusted = 0, 0, nil, false
+	s.Overwrites, s.Deletes, s.Pending = 0, 0, nil
+	s.Untrusted, s.Vanished = false, false
 	errors.As(err, &s.Failed)
 	if err == nil {
 		s.Troubled = time.Time{}
@@ -571,6 +572,7 @@ func (s *State) finish(err error, start time.Time) {
 func (s *State) fail(err error) {
 	s.Condition, s.Reason = Failing, err.Error()
 	s.Untrusted = errors.Is(err, store.ErrUntrusted)
+	s.Vanished = errors.Is(err, errVanished)
 	if s.Untrusted {
 		s.Condition = Blocked
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/scloudstack/pharos/replication/objects"
@@ -115,6 +116,8 @@ func (r record) Read(ctx context.Context) (store.LeaseRecord, store.Object, erro
 		return l, o, err
 	case r.renews:
 		return last.newRecord(), o, nil
+	case errors.Is(err, errVanished):
+		return l, o, fmt.Errorf("store %s: %w: mount or repair the store. If they are gone for good, run '%s'", r.name, err, renewCommand(r.dataset.Name))
 	case r.dataset.traits().sourceIsStore:
 		err = fmt.Errorf("%w; if the application writes to %s", err, source)
 	}
@@ -127,10 +130,42 @@ func untrusted(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", store.ErrUntrusted, fmt.Sprintf(format, args...))
 }
 
+// errVanished is the store.ErrUntrusted of a store that has lost its record and all objects of the dataset.
+var errVanished error = vanishedError{}
+
+type vanishedError struct{}
+
+func (vanishedError) Error() string {
+	return "the files of the dataset and their control record have vanished"
+}
+
+func (vanishedError) Unwrap() error { return store.ErrUntrusted }
+
+// checkVanished returns errVanished if the store has no object of the dataset.
+func (r record) checkVanished(ctx context.Context) error {
+	stores := r.dataset.Stores()
+	i := slices.IndexFunc(stores, func(l Location) bool { return l.Name == r.name })
+	for _, err := range (objects.Place{Store: r.file.Store, Prefix: stores[i].Prefix}).List(ctx, "") {
+		if _, unlisted := errors.AsType[*store.UnlistedError](err); unlisted {
+			return nil
+		}
+		return err
+	}
+	return errVanished
+}
+
 // checkMissing returns an error if the store must have a record. A store that was down when the direction changed may
 // never have had a record.
 func (r record) checkMissing(ctx context.Context, source string, last remembered) error {
-	reversed := source != r.dataset.Source.Name && r.dataset.traits().sourceIsStore // no run writes to a path
+	if !r.dataset.traits().sourceIsStore { // no run writes to a path, and lost recovery points have their own alarm
+		return nil
+	}
+	if last.Serial != 0 { // a run would fill the mount point of a missing disk
+		if err := r.checkVanished(ctx); err != nil {
+			return err
+		}
+	}
+	reversed := source != r.dataset.Source.Name
 	if !reversed || r.name != source && last.Serial == 0 {
 		return nil
 	}

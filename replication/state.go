@@ -47,6 +47,8 @@ type State struct {
 	Reason    string    `json:"reason,omitempty"` // of Blocked and Failing
 	// Untrusted reports that the copy is blocked until a control record is renewed.
 	Untrusted bool `json:"untrusted,omitempty"`
+	// Vanished reports that the store of that record has no objects either. Its disk may not be mounted.
+	Vanished bool `json:"vanished,omitzero"`
 	// Unlocated reports that the last run found no host of a machine. The next run is due when one is found.
 	Unlocated bool `json:"unlocated,omitempty"`
 	// Awaits names the work for which the current run waits. It is only valid during Copying.

@@ -48,6 +48,9 @@ func (p *page) replication(all []replication.Status, details bool, now time.Time
 		if s.Condition == replication.Blocked && (s.Untrusted || s.Overwrites+s.Deletes > 0 && next == "") {
 			next = s.BlockedCommand()
 		}
+		if s.Vanished {
+			next = "mount or repair the store, or start again with 'pharos replication renew " + s.Dataset + "'"
+		}
 	}
 	p.table(t)
 	for _, f := range replication.Followed(all) {
