@@ -129,7 +129,7 @@ func (d *directory) putPart(u Upload, p Part, body io.Reader) (Part, error) {
 		return p, err
 	}
 	sum := md5.New()
-	n, err := io.Copy(io.NewOffsetWriter(f, p.Offset), io.TeeReader(body, sum))
+	n, err := copySparse(f, p.Offset, io.TeeReader(body, sum))
 	err = errors.Join(err, f.Close())
 	etag := hex.EncodeToString(sum.Sum(nil))
 	switch {

@@ -76,7 +76,7 @@ func (d *directory) entryIn(header map[string]string) (Entry, bool) {
 // receive writes the body to a file, and returns its ETag.
 func receive(f *os.File, w Write) (etag string, err error) {
 	sum := md5.New()
-	n, err := io.Copy(f, io.TeeReader(w.Body, sum))
+	n, err := copySparse(f, 0, io.TeeReader(w.Body, sum))
 	found := sum.Sum(nil)
 	switch {
 	case err != nil:

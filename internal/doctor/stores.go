@@ -163,7 +163,7 @@ func (d *doctor) storeFailure(l replication.Location, err error) Finding {
 	case l.Dir != "" && errors.Is(err, store.ErrUnavailable):
 		return failed(err, "run pharos doctor ports, and pharos doctor on the node that serves it")
 	case errors.Is(err, store.ErrFull):
-		return failed(err, "free space there, or raise the quota")
+		return failed(err, "free space there, or raise the quota. "+store.Folder+"trash/ has the former versions of copies, and may be deleted if you don't need them")
 	case l.Dir != "" && errors.Is(err, fs.ErrPermission) && !d.running() && d.hasApplicationFolder(l):
 		return notTested(fmt.Sprintf("%v, but the service may get the right to write there", err), afterStart)
 	case l.Dir != "" && errors.Is(err, fs.ErrPermission) && d.hasApplicationFolder(l):
