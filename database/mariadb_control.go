@@ -342,7 +342,7 @@ func (c mariaControl) promote(ctx context.Context, waits bool) error {
 // applyReceived stops receiving, and returns an error unless all received transactions are applied. RESET SLAVE ALL
 // would delete the others. So would START SLAVE while neither thread runs.
 func (c mariaControl) applyReceived(ctx context.Context) error {
-	if err := await(ctx, c, mariaFinishStop, killTime+applyTimeout, "a STOP SLAVE of another session does not end"); err != nil {
+	if err := await(ctx, c, mariaFinishStop, killTime+applyTimeout, "a STOP SLAVE of another session has not ended yet"); err != nil {
 		return err
 	}
 	source, err := one(c.query(ctx, mariaReplication))
@@ -368,8 +368,12 @@ func (c mariaControl) applyReceived(ctx context.Context) error {
 			return err
 		}
 	}
-	return &Error{StatementFailed, fmt.Errorf("received transactions up to %s, but applied them only up to %s (%s). To give up the others, run STOP SLAVE; RESET SLAVE ALL",
-		source["Gtid_IO_Pos"], source["Gtid_Slave_Pos"], cmp.Or(source["Last_SQL_Error"], source["Slave_SQL_State"]))}
+	advice := "The replay has stopped. To lose the others for good, run STOP SLAVE; RESET SLAVE ALL"
+	if source["Slave_SQL_Running"] == "Yes" {
+		advice = "Wait: the replay continues, and the promotion is repeated. A restart of the server would delete the others"
+	}
+	return &Error{StatementFailed, fmt.Errorf("received transactions up to %s, but applied them only up to %s (%s). %s",
+		source["Gtid_IO_Pos"], source["Gtid_Slave_Pos"], cmp.Or(source["Last_SQL_Error"], source["Slave_SQL_State"]), advice)}
 }
 
 func (c mariaControl) protect(ctx context.Context, replicas []State) error {

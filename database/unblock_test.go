@@ -47,3 +47,28 @@ func TestPromotionOutlastsASlowKill(t *testing.T) {
 		}
 	})
 }
+
+// backlog is a MariaDB replica that has not applied all transactions.
+type backlog struct {
+	session
+	applying string // Slave_SQL_Running
+}
+
+func (b backlog) query(_ context.Context, text string) ([]row, error) {
+	if text == mariaReplication {
+		return []row{{"Slave_IO_Running": "No", "Slave_SQL_Running": b.applying, "Gtid_IO_Pos": "0-1-40", "Gtid_Slave_Pos": "0-1-38"}}, nil
+	}
+	time.Sleep(100 * time.Millisecond)
+	return []row{{"done": "1", "late": "1"}}, nil
+}
+
+func TestOnlyAStoppedReplayOffersAReset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for applying, offers := range map[string]bool{"Yes": false, "No": true} {
+			err := mariaControl{session: backlog{applying: applying}}.applyReceived(t.Context())
+			if err == nil || strings.Contains(err.Error(), "RESET SLAVE ALL") != offers {
+				t.Errorf("Slave_SQL_Running is %s: found %v", applying, err)
+			}
+		}
+	})
+}
