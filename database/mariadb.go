@@ -201,6 +201,15 @@ func (all mariaSessions) waitIn(states ...string) bool {
 // be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
 func (all mariaSessions) diskFull() bool { return all.waitIn(mariaNoSpace) && all.waitIn("Commit") }
 
+// mariaDefinition matches the statements that change or reorganize a table.
+var mariaDefinition = regexp.MustCompile(`(?i)^\s*(ALTER|CREATE|DROP|OPTIMIZE|RENAME|REPAIR|TRUNCATE)\s`)
+
+// queued reports whether commits wait. A backup holds up changes of definitions for long, while commits pass.
+func (all mariaSessions) queued() bool {
+	writers := slices.DeleteFunc(slices.Clone(all), func(r row) bool { return mariaDefinition.MatchString(r["Info"]) })
+	return all.waitIn("Commit", mariaNoSpace) || writers.waitIn("Waiting for backup lock")
+}
+
 // clients returns the IDs of the sessions that mariaClients selects for an account, in the order of mariaDisconnect.
 func (all mariaSessions) clients(account string) []int {
 	var others, waiting []int
@@ -222,7 +231,7 @@ func queuedMariaDB(ctx context.Context, s session) (bool, error) {
 		return err == nil, err
 	}
 	sessions, err := listSessions(ctx, s)
-	return sessions.waitIn("Commit", mariaNoSpace, "Waiting for backup lock"), err
+	return sessions.queued(), err
 }
 
 // mariaSeesSessions fails without the privilege PROCESS. SHOW PROCESSLIST would silently omit the sessions of

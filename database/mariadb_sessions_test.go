@@ -18,3 +18,15 @@ func TestMariaSessions(t *testing.T) {
 		t.Error("commits queue behind a session that waits for space, but the disk is not full")
 	}
 }
+
+func TestDefinitionThatWaitsForABackupQueuesNoCommit(t *testing.T) {
+	for statement, queued := range map[string]bool{
+		"INSERT INTO t VALUES ()": true, "COMMIT": true, "": true,
+		"ALTER TABLE t FORCE": false, " create\ntable t (n INT)": false, "TRUNCATE t": false,
+	} {
+		all := mariaSessions{{"State": "Waiting for backup lock", "Time": "3", "Info": statement}}
+		if all.queued() != queued {
+			t.Errorf("%q: found that commits wait: %t", statement, !queued)
+		}
+	}
+}
