@@ -44,7 +44,7 @@ func TestDatasetLoss(t *testing.T) {
 		want             string
 	}{
 		{time.Time{}, noon, "unknown: it was never copied completely"},
-		{noon, time.Time{}, "up to all changes since 12:00:00. The services still work, and the copy is 6m0s behind (RPO goal 5m: missed). A planned run loses nothing"},
+		{noon, time.Time{}, "up to all changes since 12:00:00. The services still work, and the copy is 6m0s behind (RPO goal 5m: missed). A planned run copies these changes first"},
 		{noon, noon.Add(-time.Second), "all changes since 12:00:00. If the source accepted no writes after 11:59:59, that is none (RPO goal 5m: met)"},
 		{noon, noon.Add(10 * time.Second), "all changes since 12:00:00. If the source accepted no writes after 12:00:10, that is at most 10s (RPO goal 5m: met)"},
 	} {

@@ -199,7 +199,6 @@ func lostChanges(l policy.Loss) string {
 	if after := restoredUntil(l); after != "" {
 		return "all changes " + after
 	}
-	const planned = "A planned run loses nothing"
 	since := timeOfDay(l.Since)
 	if l.OtherDay {
 		since = l.Since.UTC().Format(time.DateTime)
@@ -228,11 +227,12 @@ func lostChanges(l policy.Loss) string {
 	case policy.LossNoPrimary:
 		return all + ". The time at which the primary failed is unknown"
 	case policy.LossPrimaryWorks:
+		planned := "A planned run loses nothing" + policy.UnlessCrashed(l.CrashUnsafe)
 		return fmt.Sprintf("up to %s. The primary at %s still works, and the replica is %s behind%s. %s", all, sites, l.Lag, goal, planned)
 	case policy.LossPrimaryAnswers:
 		return fmt.Sprintf("up to %s. The primary at %s answers with an error, and may still accept writes", all, sites)
 	case policy.LossServicesWork:
-		return fmt.Sprintf("up to %s. The services still work, and the copy is %s behind%s. %s", all, l.Lag, goal, planned)
+		return fmt.Sprintf("up to %s. The services still work, and the copy is %s behind%s. A planned run copies these changes first", all, l.Lag, goal)
 	case policy.LossDiverged:
 		return fmt.Sprintf("the changes that only %s has accepted", sites)
 	case policy.LossPromoted, policy.LossMoved:

@@ -30,7 +30,7 @@ type Loss struct {
 	Sites  []SiteID      `json:"sites,omitempty"`   // sites with the lost changes, if Condition names them
 	// Synchronous reports whether the commits of the source waited for the target when it last responded.
 	Synchronous bool `json:"synchronous,omitempty"`
-	// CrashUnsafe names the tables that can lose rows although the target is Synchronous; "" if there are none.
+	// CrashUnsafe names the tables that can lose rows although the target is Synchronous, or the run is planned; "" if there are none.
 	CrashUnsafe string `json:"crash_unsafe,omitempty"`
 	// Rest is the loss that remains if the target catches up from the member at Donor; nil if there is no such member.
 	Rest  *Loss  `json:"rest,omitempty"`

@@ -15,7 +15,7 @@ import (
 // withPairRuns adds the commands that move a database within its pair.
 func (a *app) withPairRuns(databases *cobra.Command) *cobra.Command {
 	databases.AddCommand(a.databasesSetupCmd(), a.databasesCompareCmd(), a.pairRunCmd(plan.Switchover, &cobra.Command{
-		Short: "Make the other member of a pair the primary, without losing data",
+		Short: "Make the other member of a pair the primary, once it has all changes",
 		Long: `Block writes at the primary, wait until the member at SITE has all data, and
 promote it. The former primary then becomes its replica. The pair must be in
 sync. The run is rolled back if writes are blocked for 30s before the promotion,

@@ -17,7 +17,7 @@ func (a *app) failoverCmd() *cobra.Command {
 source is lost. Data without a working replica there is restored from its latest
 backup. The command states the data loss and asks for a confirmation.
 
-While the source works, use 'pharos switchover': it loses no data.
+While the source works, use 'pharos switchover': it waits for all changes.
 To return to an earlier time, use 'pharos restore'.
 
 ` + longPlan,

@@ -45,7 +45,7 @@ func (s Status) Loss(to string, now time.Time) policy.Loss {
 	case complete.IsZero():
 		loss.Condition = policy.LossNeverMeasured
 	case len(primaries) > 0:
-		loss.Condition = policy.LossPrimaryWorks
+		loss.Condition, loss.CrashUnsafe = policy.LossPrimaryWorks, s.CrashUnsafe
 		behind := now.Sub(complete)
 		if received := s.Member(to).Received; received != nil {
 			behind = *received

@@ -19,3 +19,11 @@ func TestLossEndsWithTheLastPrimary(t *testing.T) {
 		t.Errorf("found %+v, expected at most 3s", loss)
 	}
 }
+
+func TestLossOfAWorkingPrimaryNamesUnsafeTables(t *testing.T) {
+	now := time.Now()
+	s := Status{CrashUnsafe: "MyISAM tables", Members: []Member{{Site: "a", Role: database.Primary}, {Site: "b", Role: database.Replica, CompleteTo: now}}}
+	if loss := s.Loss("b", now); loss.CrashUnsafe != s.CrashUnsafe {
+		t.Errorf("found %+v, expected the condition of a planned run", loss)
+	}
+}

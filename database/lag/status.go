@@ -87,7 +87,7 @@ type Member struct {
 	Since       time.Time      `json:"since,omitzero" doc:"start of the reason"`
 	LastLag     *time.Duration `json:"last_received_ns,omitempty" doc:"last known lag of the received changes"`
 	CompleteTo  time.Time      `json:"complete_to,omitzero" doc:"everything that the primary wrote before this time has been received; a failover loses at most the changes since then"`
-	Synchronous time.Time      `json:"synchronous_at,omitzero" doc:"last measurement of the primary, if its commits waited for this replica then; if they did so to the end, a failover loses no confirmed commit"`
+	Synchronous time.Time      `json:"synchronous_at,omitzero" doc:"last measurement of the primary, if its commits waited for this replica then; if they did so to the end, a failover loses no confirmed commit, except in the tables of crash_unsafe"`
 
 	// Merge sets these fields.
 	silent    time.Time // since when the server has served no node; zero if it does, or if that is unknown
