@@ -148,3 +148,23 @@ func TestUnsearchedSources(t *testing.T) {
 		}
 	}
 }
+
+// TestErrantReplicaOutsideThePair can't follow the member that the voters have promoted. It keeps its row, with an alarm.
+func TestErrantReplicaOutsideThePair(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		time.Sleep(time.Second)
+		var row int
+		w.locked(func() {
+			row = len(w.Written)
+			w.Commit("remote", true)
+		})
+		w.stopServer("city-a", 10*time.Second)
+		time.Sleep(replicaset.ErrantInterval + 5*time.Second)
+		w.locked(func() {
+			if !slices.Contains(w.sites["remote"].Log, row) {
+				t.Error("remote was rebuilt, and has lost its row")
+			}
+		})
+		return alarmTexts(ctx, w, policy.AlarmErrantTransactions)
+	}, "orders at remote has transactions that city-b lacks")
+}

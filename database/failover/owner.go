@@ -366,6 +366,7 @@ func (o *owner) execute(ctx context.Context, a action, v view, d decision, repor
 		}
 		member := rejoinTarget{site: a.Site, diverged: slices.Contains(record.Diverged, a.Site), givenUp: v.givenUp(a.Site)}
 		member.unsearched = slices.Contains(record.Runs.Unsearched, a.Site)
+		member.spared = record.Spares(&o.db, a.Site)
 		member.checkedBoot = v.members[a.Site].pair.Boot
 		return o.pair.rejoin(ctx, d.primary, member, v.members[d.primary].check)
 	case toRecord:

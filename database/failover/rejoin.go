@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,7 @@ type rejoinTarget struct {
 	site     policy.SiteID
 	diverged bool // see facts.diverged: it needs a rebuild even if it follows the primary
 	givenUp  bool // see view.givenUp
+	spared   bool // see replicaset.Record.Spares
 	// unsearched reports that a planned run has replaced it, and has ended without a search for writes that passed its fence.
 	unsearched  bool
 	checkedBoot string // PairState.Boot at its last check; "" if there is none
@@ -185,7 +187,13 @@ func (r *rejoin) repoint(ctx context.Context, t *task, primary, member replicase
 	if err != nil {
 		return err
 	}
-	return r.Follow(ctx, member, primary, t.site)
+	err = r.Follow(ctx, member, primary, t.site)
+	// A replica that follows keeps its own transactions, so only its rebuild needs the search.
+	mayHaveOwn := r.spared && c.Role == database.Replica && t.db.Engine.WritableReplicas
+	if mayHaveOwn && errors.Is(err, database.ErrRebuild) {
+		return cmp.Or(checkErrant(ctx, member, primary, t.site), err)
+	}
+	return err
 }
 
 // mayBeErrant reports whether a member must be searched for transactions of its own before its data is replaced.

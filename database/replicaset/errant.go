@@ -63,7 +63,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		pairReplica := db.Paired(m.Site) && db.Paired(primary.Site) && m.Is(database.Replica)
 		// The transactions of a former primary stop it until its rebuild.
 		rejoins := slices.Contains(r.MissingReplicas(db), m.Site) && (r.Runs.Run != "" || db.Paired(r.Site))
-		awaitsRebuild := rejoins && m.State.Stopped != ""
+		awaitsRebuild := rejoins && m.State.Stopped != "" && !r.Spares(db, m.Site)
 		if pairReplica || awaitsRebuild {
 			continue
 		}

@@ -135,6 +135,14 @@ func (r Record) Held(db *database.Config) bool {
 	return r.Runs.Holds || r.Unclaimed && db.Paired(r.Site)
 }
 
+// Spares reports whether the member at a site keeps its errant transactions, although the record lists it as replaced.
+// A planned or automatic promotion within the pair gives up only those of its former primary.
+func (r Record) Spares(db *database.Config, site policy.SiteID) bool {
+	withinPair := db.Paired(r.Site) && (r.Run == "" || r.Runs.WithinPair)
+	comparable := !slices.Contains(r.Diverged, site)
+	return withinPair && comparable && !db.Paired(site)
+}
+
 // FencesReverted reports whether the runs let voters fence a primary whose position went back.
 func (a RunActivity) FencesReverted() bool { return a.Yields || a.Holds && !a.Chooses }
 
