@@ -151,7 +151,8 @@ func (s replicaSet) at(site policy.SiteID) *member {
 func (s replicaSet) source(without ...policy.SiteID) (*member, error) {
 	var observed []database.Observed
 	for _, m := range s.others {
-		if !slices.Contains(without, m.Site) {
+		idle := m.leftBehind && !m.State.Writable // it has stayed a primary with old data
+		if !idle && !slices.Contains(without, m.Site) {
 			observed = append(observed, database.Observed{Name: string(m.Site), Err: m.Err, Primary: m.Is(database.Primary)})
 		}
 	}

@@ -35,6 +35,7 @@ type member struct {
 	// unsearched reports that it has returned as a primary, although it is not the source of this planned run.
 	unsearched   bool
 	spare        bool              // see markSpares
+	leftBehind   bool              // it never replicates, and another member was the primary before this run
 	reached      database.Position // its highest position as a primary; nil at first
 	reverted     bool              // it went back from there, or from a position that a voter has read
 	revertedFrom string            // that position

@@ -184,6 +184,9 @@ func (r *databases) markSpares(ctx context.Context, all records) {
 		siteReachable := seen && !siteLost(status, m.Site)
 		primaryElsewhere := primary != "" && primary != m.Site
 		m.spare = siteReachable && primaryElsewhere && m.Site != r.run.To
+		// From the step promote on, the record names the target in place of the source.
+		mayBeSource := primary == r.run.To && slices.Contains(r.run.From, m.Site) && !m.leftBehind
+		m.leftBehind = primaryElsewhere && !mayBeSource && m.Site != r.run.To
 	}
 }
 

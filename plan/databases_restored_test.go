@@ -247,3 +247,24 @@ func TestStaleLog(t *testing.T) {
 		})
 	}
 }
+
+// TestIdleMemberIsNoSource loses the primary while the source of the last failback still runs with its fence.
+func TestIdleMemberIsNoSource(t *testing.T) {
+	done := func(r Run) bool { return r.State == Done }
+	simulate(t, schedule{engine: database.MariaDB}, withSpare, func(ctx context.Context, w *world) {
+		w.follow(ctx, Request{Kind: Switchover}, done)
+		w.follow(ctx, Request{Kind: Failback}, done)
+		w.stopServer("city-a", time.Hour)
+		run := Run{ID: "p-3", Request: failoverToRemote, From: allSites[:1], To: "city-b"}
+		x := w.console().dryExecution(w.plan, &run)
+		r := newDatabases(x).(*databases)
+		defer x.close()
+		defer r.close()
+		if _, err := r.inspect(ctx); err != nil {
+			t.Error(err)
+		}
+		if source, err := r.sets[0].source(); err == nil {
+			t.Errorf("found the source %s, expected none", source)
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
@@ -25,14 +26,21 @@ const (
 // Config has the databases of all sites.
 type Config struct{ Databases []database.Config }
 
+// Promotion is the last promotion of a database that the cluster has recorded.
+type Promotion struct {
+	Site     policy.SiteID
+	Replaced []policy.SiteID // whose members are not replicas yet
+}
+
 // Prober measures the databases for which this node has an account.
 type Prober struct {
 	log     *slog.Logger
 	changed chan struct{} // wakes Run
 
-	mu       sync.Mutex
-	standby  bool
-	trackers []*tracker // mu protects their contents too
+	mu         sync.Mutex
+	standby    bool
+	promotions map[string]Promotion
+	trackers   []*tracker // mu protects their contents too
 }
 
 // New returns a prober. It connects to no server before Run.
@@ -73,8 +81,24 @@ func (p *Prober) SetStandby(standby bool) {
 	p.replace(next)
 }
 
+// SetPromotions replaces the last promotions, by the names of their databases. The roles of the servers do not
+// show which of two primaries is the former one.
+func (p *Prober) SetPromotions(promotions map[string]Promotion) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.promotions = promotions
+	p.passPromotions()
+}
+
+func (p *Prober) passPromotions() {
+	for _, t := range p.trackers {
+		t.promotion = p.promotions[t.Name]
+	}
+}
+
 func (p *Prober) replace(next []*tracker) {
 	p.trackers = next
+	p.passPromotions()
 	select {
 	case p.changed <- struct{}{}:
 	default:

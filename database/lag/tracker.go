@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
 )
 
 const (
@@ -23,6 +24,8 @@ type tracker struct {
 	history history // of the primary, during the times in which it was the only one
 	source  *member // the last such primary that accepted writes, or else the first; nil until then
 	members []*member
+	// promotion is zero if Pharos has promoted no member.
+	promotion Promotion
 }
 
 // member is the last state of a server.
@@ -99,7 +102,7 @@ func (t *tracker) add(m *member, state database.State, err error, start, end tim
 	m.state, m.read, m.ended, m.failed, m.err = state, start, end, time.Time{}, nil
 	if p, err := t.primary(); err == nil && p != t.source {
 		takesOver := t.source == nil || !p.state.ReadOnly
-		if takesOver && !p.awaitsRestore() {
+		if takesOver && (!p.awaitsRestore() || t.promoted(p)) {
 			t.source = p
 			t.allowFor(p)
 		}
@@ -163,8 +166,21 @@ func (t *tracker) record(p *member) {
 	}
 }
 
-// overtaken reports whether a primary is fenced, and seems to be the only one just because its successor does not answer.
+// promoted reports whether the last promotion has chosen a member.
+func (t *tracker) promoted(m *member) bool { return policy.SiteID(m.site) == t.promotion.Site }
+
+// replaced reports whether the last promotion has replaced a member, which is no replica yet.
+func (t *tracker) replaced(m *member) bool {
+	return slices.Contains(t.promotion.Replaced, policy.SiteID(m.site))
+}
+
+// overtaken reports whether a former primary seems to be the only one just because its successor does not answer.
 func (t *tracker) overtaken(p *member) bool {
+	successorFails := slices.ContainsFunc(t.members, func(o *member) bool { return t.promoted(o) && o.err != nil })
+	if t.replaced(p) && successorFails {
+		return true
+	}
+	// The record may be missing, or an operator may have promoted the successor.
 	return p.state.ReadOnly && slices.ContainsFunc(t.members, func(o *member) bool {
 		open := o.writers.until
 		promotedSince := p.following.After(open) // and not opened yet
@@ -281,13 +297,16 @@ func (t *tracker) idle(m *member) bool {
 	if !m.awaitsRestore() {
 		return false
 	}
+	otherPrimary := func(o *member) bool { return o.err == nil && o.state.Role == database.Primary && !o.awaitsRestore() }
+	if t.promoted(m) { // a former primary that has returned does not take its place
+		return slices.ContainsFunc(t.members, func(o *member) bool { return otherPrimary(o) && !t.replaced(o) })
+	}
 	// The loss of the primary does not turn a fenced member into its successor.
-	if m.state.ReadOnly && t.source != nil && t.source != m {
+	followsAnother := t.source != nil && t.source != m
+	if m.state.ReadOnly && (followsAnother || t.replaced(m)) {
 		return true
 	}
-	return slices.ContainsFunc(t.members, func(o *member) bool {
-		return o.err == nil && o.state.Role == database.Primary && !o.awaitsRestore()
-	})
+	return slices.ContainsFunc(t.members, otherPrimary)
 }
 
 // awaitsRestore reports whether a member that never replicates is fenced, or does not answer.

@@ -109,3 +109,49 @@ func TestFencedMemberReplacesNoPrimary(t *testing.T) {
 		t.Errorf("found b complete to %v, expected %v", got, want)
 	}
 }
+
+// TestRecordNamesThePrimary starts a node that has never seen the recorded primary accept writes.
+func TestRecordNamesThePrimary(t *testing.T) {
+	stopped := errors.New("stopped")
+	for name, tc := range map[string]struct {
+		promoted        policy.SiteID
+		restoreOnly     bool // c
+		fenced, stopped string
+		idle            bool // c
+		closed          bool
+	}{
+		"the source of a failback still runs":  {promoted: "a", restoreOnly: true, fenced: "c", stopped: "a", idle: true},
+		"the restored member is still fenced":  {promoted: "c", restoreOnly: true, fenced: "c", stopped: "a", closed: true},
+		"the restored member has failed":       {promoted: "c", restoreOnly: true, fenced: "a", stopped: "c", closed: true},
+		"the former primary is not fenced yet": {promoted: "c", stopped: "c"},
+	} {
+		r := newRig()
+		r.members[2].restoreOnly = tc.restoreOnly
+		r.promotion = Promotion{Site: tc.promoted, Replaced: r.SitesBesides(tc.promoted)}
+		r.states["c"] = &database.State{Role: database.Primary, Written: database.WAL{Timeline: 2, LSN: 5000}}
+		if tc.fenced != "" {
+			r.states[tc.fenced].ReadOnly = true
+		}
+		r.errs[tc.stopped] = stopped
+		r.pass(5, "b")
+		s := r.current()
+		replica := s.Member("b")
+		current := replica.Known() && !s.Missed(replica)
+		if idle := s.Member("c").Reason == Idle; idle != tc.idle || s.closed() != tc.closed || current {
+			t.Errorf("%s: found c idle: %t, writes closed: %t, and b as %s", name, idle, s.closed(), text(replica))
+		}
+	}
+}
+
+// TestRestoredMemberReplacesTheLostPrimary is recorded, and not opened yet.
+func TestRestoredMemberReplacesTheLostPrimary(t *testing.T) {
+	r := newRig()
+	r.members[2].restoreOnly = true
+	r.states["c"] = &database.State{Role: database.Primary, ReadOnly: true, Written: database.WAL{Timeline: 2, LSN: 5000}}
+	r.pass(5, "b")
+	r.errs["a"], r.promotion = errors.New("stopped"), Promotion{Site: "c", Replaced: r.SitesBesides("c")}
+	r.pass(3)
+	if s := r.current(); s.Member("c").Reason == Idle || !s.closed() {
+		t.Errorf("found %+v, expected a fenced primary", s)
+	}
+}

@@ -69,6 +69,7 @@ func (n *Node) databases() []lag.Status {
 
 // measureDatabases runs the prober. Of the nodes of a site, the node with accounts for the most members measures.
 func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
+	prober.SetPromotions(n.promotions(ctx))
 	done := make(chan error)
 	go func() { done <- prober.Run(ctx) }()
 	tick := time.Tick(time.Second)
@@ -78,8 +79,28 @@ func (n *Node) measureDatabases(ctx context.Context, prober *lag.Prober) error {
 			return err
 		case <-tick:
 			prober.SetStandby(n.otherMeasures(prober.Files()))
+			prober.SetPromotions(n.promotions(ctx))
 		}
 	}
+}
+
+// promotions returns the last promotion of each database that has had one.
+func (n *Node) promotions(ctx context.Context) map[string]lag.Promotion {
+	if len(n.state().running.settings.Databases.Databases) == 0 {
+		return nil
+	}
+	all := map[string]lag.Promotion{}
+	for _, e := range n.primaryEntries(ctx) {
+		p := replicaset.DecodePrimary(e)
+		all[e.Key] = lag.Promotion{Site: p.Site, Replaced: p.Replaced}
+	}
+	return all
+}
+
+// primaryEntries returns the records of the primaries; none while the node stops.
+func (n *Node) primaryEntries(ctx context.Context) []policy.Entry {
+	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
+	return entries
 }
 
 // otherMeasures reports whether another node of this site has more accounts than this node, or as many and an earlier

@@ -63,9 +63,7 @@ func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {
 
 // recordedPrimary returns the site of the recorded primary of a database, and the time of that record.
 func (n *Node) recordedPrimary(ctx context.Context, database string) (site string, at time.Time) {
-	// It fails only while the node stops.
-	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
-	for _, e := range entries {
+	for _, e := range n.primaryEntries(ctx) {
 		var p replicaset.Primary
 		if e.Key == database && e.Value.Decode(&p) == nil {
 			return string(p.Site), e.Stamp.Time()
