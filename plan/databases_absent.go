@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -23,10 +24,20 @@ func (r *databases) dispensable(s replicaSet, m *member, all records) bool {
 	if err != nil || last.Site == m.Site || !m.Down() {
 		return false
 	}
+	// The source may be an empty server in the place of a replica, and no record may name the real primary.
+	if r.wasPrimary(m) && !slices.Contains(last.Replaced, m.Site) {
+		return false
+	}
 	mover, _ := all.find(last.Run)
 	kept := slices.Contains(last.Replaced, m.Site) && slices.ContainsFunc(mover.Errant, func(x Errant) bool { return x.Instance == m.instance() })
 	replacedNow := last.Run == r.run.ID && !r.run.without(source.instance()) // step promote stores that first
 	return !kept && (!source.replaced(all) || replacedNow)
+}
+
+// wasPrimary reports whether an unreachable member was a primary when it last answered.
+func (r *databases) wasPrimary(m *member) bool {
+	last := r.lastState(m)
+	return last.Role == database.Primary || last.WasPrimary
 }
 
 // without reports whether an operator has confirmed that the run continues without a member. In a planned

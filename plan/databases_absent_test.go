@@ -121,3 +121,20 @@ func TestEarlierPrimaryReturns(t *testing.T) {
 		}
 	}
 }
+
+// TestEmptyServerIsNoSource replaces city-b by an empty server, while no node reaches the primary any more.
+func TestEmptyServerIsNoSource(t *testing.T) {
+	for _, engine := range database.Engines() {
+		var f Forecast
+		w := simulate(t, schedule{engine: engine}, nil, func(ctx context.Context, w *world) {
+			time.Sleep(time.Second)
+			w.locked(func() {
+				w.sites["city-a"].Hidden = true
+				b := w.sites["city-b"]
+				b.Log, b.Source, b.Fenced = nil, "", true
+			})
+			f, _ = w.console().DryRun(ctx, toRemote)
+		})
+		w.expect(t, lines(f.Obstacles), "orders at city-a is unreachable")
+	}
+}

@@ -225,6 +225,11 @@ func (r *databases) newestLag(name string) lag.Status {
 	return findLag(r.cluster.Lag(), name)
 }
 
+// lastState returns the last state of a member that any node has measured.
+func (r *databases) lastState(m *member) lag.Member {
+	return findLag(r.cluster.Lag(), m.Database.Name).Member(string(m.Site))
+}
+
 // loss returns the changes that an unplanned run to the site of a member loses.
 func (r *databases) loss(m *member, all records) policy.Loss {
 	last := all.primaries[m.Database.Name]

@@ -130,7 +130,7 @@ func (r *databases) downBeforeFence(s replicaSet) bool {
 
 // downBefore reports whether the measurements show that a member has been down since before a time.
 func (r *databases) downBefore(m *member, t time.Time) bool {
-	last := findLag(r.cluster.Lag(), m.Database.Name).Member(string(m.Site))
+	last := r.lastState(m)
 	down := last.Reason == lag.Reason(database.Unreachable) || last.Reason == lag.Reason(database.Restarting)
 	return down && last.Since.Before(t)
 }

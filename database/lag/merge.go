@@ -68,6 +68,7 @@ func (s Status) correct(primaries []string) {
 		switch {
 		case m.Role == database.Primary && !m.Known() && !slices.Contains(primaries, m.Site):
 			m.Role = database.Unknown // it was replaced, and may return as a replica
+			m.WasPrimary = true
 		case m.Role == database.Replica && len(own) > 0 && !slices.Equal(own, primaries):
 			if m.Known() {
 				m = m.unknown(reason, time.Time{})
@@ -107,6 +108,9 @@ func (m Member) completed(views []Status) Member {
 		answered := last.Reason == Reason(database.Refused) || last.Reason == Reason(database.Restarting)
 		if answered && m.Reason == Reason(database.Unreachable) {
 			m.Reason, m.Error = last.Reason, last.Error
+		}
+		if last.WasPrimary && m.Role == database.Unknown {
+			m.WasPrimary = true
 		}
 		if last.Role == database.Replica && m.Role != database.Primary && last.CompleteTo.After(m.CompleteTo) {
 			m.CompleteTo, m.LastLag, m.Synchronous = last.CompleteTo, last.LastLag, last.Synchronous

@@ -82,6 +82,8 @@ type Member struct {
 
 	Kept []database.Folder `json:"kept_folders,omitempty" doc:"former data that rebuilds have kept on its host, at most 10 folders"`
 
+	WasPrimary bool `json:"was_primary,omitzero" doc:"its role is unknown beside another primary, and it was a primary when it last answered"`
+
 	Reason      Reason         `json:"reason,omitempty" doc:"why the state or the lag is unknown"`
 	Error       string         `json:"error,omitempty" doc:"error message of the server or the network"`
 	Since       time.Time      `json:"since,omitzero" doc:"start of the reason"`

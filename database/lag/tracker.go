@@ -349,6 +349,7 @@ func (t *tracker) memberStatus(m *member, primaryErr error) Member {
 	replaced := m.err != nil && s.Role == database.Primary && !noPrimary(primaryErr)
 	if m.read.IsZero() || replaced {
 		s.Role = database.Unknown // a primary that failed may return as a replica
+		s.WasPrimary = replaced
 	}
 	switch {
 	case s.Role == database.Primary && s.Known():
