@@ -113,6 +113,12 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 	if plan.Promoted != "" { // no node fences that member
 		severity = policy.Critical
 	}
+	remedy := plan.Promoted
+	// A node fences a former primary within seconds after its return.
+	if w := s.writes(); w.State == policy.CompetingPrimaries && now.Sub(w.Since) >= closedAlarmAfter {
+		severity = policy.Critical
+		remedy = cmp.Or(remedy, "stop the former primary, and keep it stopped until all nodes are connected")
+	}
 	if open := slices.DeleteFunc(s.Primaries(), func(site string) bool { return s.primaryWrites(s.Member(site)).Fail() }); len(open) < 2 {
 		if plan.Moving { // the fenced source stays a primary until the last step
 			return policy.AlarmStatus{}
@@ -125,7 +131,7 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 			Title:  "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries",
 			Effect: effect,
 		},
-		Remedy: plan.Promoted,
+		Remedy: remedy,
 	}
 }
 

@@ -266,3 +266,14 @@ func TestFormerPrimaryReturns(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoWritersAreCritical(t *testing.T) {
+	opened := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
+	s := Status{Members: []Member{{Site: "a", Role: database.Primary, Steady: opened}, {Site: "b", Role: database.Primary, Steady: opened}}}
+	for after, critical := range map[time.Duration]bool{2 * time.Second: false, closedAlarmAfter: true} {
+		a := s.primariesAlarm(PlanState{}, opened.Add(after))
+		if (a.Severity == policy.Critical) != critical || (a.Remedy != "") != critical {
+			t.Errorf("after %s: found %+v, expected a critical alarm with a remedy: %t", after, a, critical)
+		}
+	}
+}
