@@ -82,7 +82,7 @@ func (o Overview) downAdvice() string {
 	case o.Outage == Behind, o.Outage == Blocked:
 		return fmt.Sprintf("the server at %s has transactions that %s may lack: accept the loss and promote %s", other, o.Primary, other)
 	}
-	return "repair the primary to lose nothing, or accept the loss and promote " + string(other)
+	return "repair the primary to lose nothing, but use no snapshot. Or accept the loss and promote " + string(other)
 }
 
 // dependencies returns the sites whose failure explains an obstacle.

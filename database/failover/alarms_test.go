@@ -76,7 +76,7 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 			Reason: "a ran alone",
 			Effect: "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
 		},
-		Remedy:   "repair the primary to lose nothing, or accept the loss and promote b",
+		Remedy:   "repair the primary to lose nothing, but use no snapshot. Or accept the loss and promote b",
 		Command:  `pharos databases failover orders --to b --reason "…"`,
 		Promotes: "b",
 	}}
@@ -203,5 +203,17 @@ func TestReplicaThatNeedsACopyHasNotRestarted(t *testing.T) {
 	o := Overview{Status: Status{Primary: cityA, Obstacles: v.obstacles(cityA)}, Pair: []policy.SiteID{cityA, cityB}}
 	if text := o.FailoverText(); strings.Contains(text, "restarted") || !strings.Contains(text, "needs a full copy") {
 		t.Errorf("found %q", text)
+	}
+}
+
+func TestDownPrimaryWarnsOfSnapshots(t *testing.T) {
+	for outage, warns := range map[Outage]bool{Failed: true, Unreachable: true, Blocked: false, "": false} {
+		s := Status{Outage: outage, Obstacles: []Obstacle{lasting(RunsAlone, "a")}}
+		if outage != "" {
+			s.Down = secondsAgo(20)
+		}
+		if text := overviewOf(s).FailoverText(); strings.Contains(text, "start no member from a snapshot") != warns {
+			t.Errorf("%q: found %q", outage, text)
+		}
 	}
 }

@@ -43,6 +43,10 @@ func (o Overview) FailoverText() string {
 	if causes := o.causes(); len(causes) > 0 && o.Down.IsZero() {
 		text += " It is possible again when " + words.And(slices.Compact(words.Each(causes, o.end))) + "."
 	}
+	// The voters can't always tell such a server from the primary that they have lost.
+	if o.Outage == Failed || o.Outage == Unreachable {
+		text += " Until a primary serves, start no member from a snapshot or without its data: fail over first."
+	}
 	return text
 }
 
