@@ -136,7 +136,7 @@ func join(condition, separator string, parts []Condition) Condition {
 		all.Text, all.reasons, all.Partial = words.Line(all.reasons), words.Unique(all.reasons), false
 		return all
 	}
-	text := condition + words.Prefix(separator, strings.Join(evidence, ", ")) + words.Prefix(". ", strings.Join(remarks, ". "))
+	text := words.Clauses(". ", condition+words.Prefix(separator, strings.Join(evidence, ", ")), strings.Join(remarks, ". "))
 	return Condition{Met: true, Text: text, Partial: all.Partial, Errant: all.Errant, Searched: all.Searched, CaughtUp: all.CaughtUp, RealLosses: all.RealLosses, restores: all.restores}
 }
 

@@ -19,7 +19,7 @@ import (
 // is the time of a few measurements of the lag.
 const longestLoss = 5 * time.Second
 
-func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, error) {
+func (r *databases) assess(ctx context.Context, status policy.Status) (assessment, error) {
 	if err := r.members.inspectObstacles(ctx); err != nil {
 		return assessment{}, err
 	}
@@ -63,6 +63,11 @@ func (r *databases) assess(ctx context.Context, _ policy.Status) (assessment, er
 		a.obstacles = append(a.obstacles, r.targetObstacles(ctx, s, loss)...)
 		obstacles, warnings := r.review(ctx, s)
 		a.obstacles, a.warnings = append(a.obstacles, obstacles...), append(a.warnings, warnings...)
+	}
+	if r.run.Planned() {
+		a.warnings = append(a.warnings, r.roleWarnings(all)...)
+	} else {
+		a.warnings = append(a.warnings, r.failoverWarnings(ctx, status, all)...)
 	}
 	return a, nil
 }

@@ -79,7 +79,7 @@ func (r *databases) kept(m *member) bool {
 
 // errantRemedy returns the next steps after a run has kept a former primary.
 func (r *Run) errantRemedy() string {
-	return "That server keeps its data. Copy these changes to the new primary, then make the server a replica: " + r.withoutSource()
+	return "That server keeps its data, but a later promotion can replace it. Copy these changes to the new primary, then make the server a replica: " + r.withoutSource()
 }
 
 // errantAlarms returns an alarm for each former primary that a run has kept, until a run replaces its data.

@@ -194,13 +194,13 @@ func (r *databases) reopen(ctx context.Context) Condition {
 		}
 	}
 	if len(reasons) > 0 || len(opened) == 0 {
-		return unmet(reasons, "", "")
+		return r.withPromotionWarnings(unmet(reasons, "", ""))
 	}
 	text := words.Join(opened, ", ") + " accepts writes"
 	if !r.run.Blocked.IsZero() {
 		text += fmt.Sprintf(" again, after %s", time.Since(r.run.Blocked).Round(100*time.Millisecond))
 	}
-	return Condition{Met: true, Text: text}
+	return r.withPromotionWarnings(Condition{Met: true, Text: text})
 }
 
 // promotedWithoutRecord reports whether an earlier owner of a failover may have promoted the target without opening it.

@@ -9,7 +9,6 @@ import (
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
-	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -126,9 +125,8 @@ func (r *databases) checkOwnFence(ctx context.Context) Condition {
 		if err != nil {
 			return unchecked(err)
 		}
-		for _, n := range r.nodes {
-			answers := slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == n.Name && m.Reachable })
-			if n.Site == source.Site && !answers {
+		for _, n := range r.unreachableNodes(status) {
+			if n.Site == source.Site {
 				return Condition{Text: fmt.Sprintf("%s was fenced already, and the unreachable node %s could lift that fence: repeat the run when that node answers, or fail over", source, n.Name), futile: true}
 			}
 		}

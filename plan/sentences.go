@@ -125,10 +125,14 @@ func (r *Run) AbortCaution() []string {
 	if r.Step != StepProtect || r.State.Final() {
 		return nil
 	}
-	return []string{
+	list := []string{
 		fmt.Sprintf("%s %s has moved %s to %s, and can't be rolled back.", r.Verb(), r.ID, r.Objects(), r.To),
 		fmt.Sprintf("An abort ends it without the missing copies: data without a copy is lost if %s fails.", r.To),
 	}
+	if r.Planned() && !r.Compared() {
+		list = append(list, "The former primary was not searched for writes that have passed the fence. A later promotion can replace its data.")
+	}
+	return list
 }
 
 // BlocksLater reports whether the run is yet to block the writes of a source that works.

@@ -65,6 +65,9 @@ func (w *world) lag() []lag.Status {
 		case w.ReplicationFault(id) != "":
 			m.Disconnected = s.Complete
 		}
+		if s.unknownRole {
+			m.Role = database.Unknown
+		}
 		status.Members = append(status.Members, m)
 	}
 	return []lag.Status{status}

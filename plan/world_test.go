@@ -84,6 +84,7 @@ type site struct {
 	off          time.Time           // start of a power failure; zero if the site has power
 	declaredLost bool
 	voteless     bool
+	unknownRole  bool // no node has measured its server
 	drained      bool
 	balancer     bool // it accepts connections
 	paused       bool // the hook fence has stopped its applications

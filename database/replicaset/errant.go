@@ -85,7 +85,7 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 			Command: "pharos databases",
 		}
 		if m.Is(database.Primary) {
-			a.Effect = "they were committed on this former primary"
+			a.Effect = "they were committed on this former primary, whose data a later promotion can replace"
 			a.Remedy = "copy them to the new primary before you make this server a replica"
 		}
 		if m.Is(database.Primary) && db.Paired(primary.Site) { // the voters do that once a failover has given these transactions up

@@ -1,0 +1,124 @@
+package plan
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/policy"
+)
+
+// questionOf returns the first question of a run as one text, after a fault that has lasted until all nodes notice it.
+func questionOf(t *testing.T, s schedule, q Request, fail func(context.Context, *world)) (text string) {
+	t.Helper()
+	simulate(t, s, nil, func(ctx context.Context, w *world) {
+		w.locked(func() { w.voters.manual = true })
+		time.Sleep(time.Second)
+		fail(ctx, w)
+		time.Sleep(voteExpiry + time.Second)
+		q.DataLoss = true
+		f, err := w.console().DryRun(ctx, q)
+		if err != nil || f.Steps[0].Now.Question == nil {
+			t.Errorf("found the obstacles %q and the error %v, expected a question", f.Obstacles, err)
+			return
+		}
+		text = strings.Join(f.Steps[0].Now.Question.Lines(), "\n")
+	})
+	return text
+}
+
+func withoutPower(sites ...policy.SiteID) func(context.Context, *world) {
+	return func(_ context.Context, w *world) {
+		for _, id := range sites {
+			w.locked(func() { w.switchOff(id) })
+		}
+	}
+}
+
+func TestQuestionOfAFailoverWarns(t *testing.T) {
+	const returns = "orders at city-a can accept writes after a start, until a node fences it"
+	alone, pair := schedule{engine: database.MariaDB}, schedule{engine: database.MariaDB, pair: true}
+	serverDies := func(_ context.Context, w *world) { w.stopServer("city-a", time.Hour) }
+	for _, tt := range []struct {
+		name     string
+		schedule schedule
+		request  Request
+		fail     func(context.Context, *world)
+		want     []string // a part of each warning
+	}{
+		{"all members work", pair, failoverToRemote, withoutPower(), nil},
+		{"a replica is lost", alone, failoverToRemote, withoutPower("city-b"), nil},
+		{"the primary is lost", alone, failoverToRemote, withoutPower("city-a", "city-b"), []string{returns}},
+		{"the lost primary waits for the target", pair, within(Failover, "city-b"), serverDies, nil},
+		{"a voter is lost", pair, failoverToRemote, withoutPower("city-a"), []string{returns, "edge-a can open orders at city-a beside"}},
+		{
+			"the majority is lost", pair, failoverToRemote, withoutPower("city-a", "city-b"),
+			[]string{returns, "edge-a and edge-b can open orders at city-a, orders at city-b beside"},
+		},
+		{"a replica has rows of its own", alone, failoverToRemote, func(ctx context.Context, w *world) {
+			w.locked(func() { w.sites["city-b"].Errant = true })
+			serverDies(ctx, w)
+		}, []string{returns, "orders at city-b has transactions that remote lacks (up to 7-3-1). A rebuild"}},
+		{"the target has a backlog", alone, failoverToRemote, func(ctx context.Context, w *world) {
+			w.locked(func() { w.sites["remote"].Rejects = "city-a" })
+			time.Sleep(time.Second)
+			serverDies(ctx, w)
+		}, []string{returns, "do not restart orders at remote before its promotion"}},
+		{"the owner of an earlier failover is cut off", pair, within(Failover, "city-b"), func(ctx context.Context, w *world) {
+			earlier := Run{ID: "p-1", Request: failoverToRemote, From: allSites[:2], To: "remote", Databases: []string{"orders"}, Owner: "edge-r2", State: RollingBack}
+			if err := storeRecord(ctx, w.console().cluster, policy.KindRun, earlier.ID, earlier, 1, "ann", "r", true); err != nil {
+				t.Error(err)
+			}
+			w.locked(func() { w.node("edge-r2").cutUntil = time.Now().Add(time.Hour) })
+		}, []string{"edge-r2 may still execute p-1"}},
+	} {
+		text := questionOf(t, tt.schedule, tt.request, tt.fail)
+		missing := slices.ContainsFunc(tt.want, func(part string) bool { return !strings.Contains(text, part) })
+		if missing || strings.Count(text, "Warning: ") != len(tt.want) {
+			t.Errorf("%s: found\n%s\nexpected the warnings %q", tt.name, text, tt.want)
+		}
+	}
+}
+
+// TestRollbackBesideAnUnknownTarget aborts a failover after its owner was cut off with the target.
+func TestRollbackBesideAnUnknownTarget(t *testing.T) {
+	for _, reachable := range []bool{true, false} {
+		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			time.Sleep(time.Second)
+			if !reachable {
+				w.stopServer("remote", time.Hour)
+			}
+			run := Run{ID: "p-1", Request: failoverToRemote, From: allSites[:2], To: "remote", Term: 2, State: RollingBack}
+			x := w.console().dryExecution(w.plan, &run)
+			defer x.close()
+			c := x.step(StepFence).(fenceStep).revert(ctx)
+			if warns := strings.Contains(c.Text, "an earlier owner may have promoted orders at remote"); warns == reachable || !c.Met {
+				t.Errorf("the target is reachable: %t; found %+v", reachable, c)
+			}
+		})
+	}
+}
+
+func TestAbortBeforeTheSearch(t *testing.T) {
+	for searched, warns := range map[string]bool{"orders": false, "stock": true} {
+		run := Run{Request: toRemote, Step: StepProtect, Databases: []string{"orders"}, Searched: []string{searched}}
+		if text := strings.Join(run.AbortCaution(), " "); strings.Contains(text, "was not searched") != warns {
+			t.Errorf("%s was searched: found %q", searched, text)
+		}
+	}
+}
+
+// TestAbsentMemberWithoutARole has nodes that have all started since the loss of city-b.
+func TestAbsentMemberWithoutARole(t *testing.T) {
+	var f Forecast
+	w := simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+		w.stopServer("city-b", time.Hour)
+		time.Sleep(time.Second)
+		w.locked(func() { w.sites["city-b"].unknownRole = true })
+		f, _ = w.console().DryRun(ctx, toRemote)
+	})
+	w.expect(t, f.Steps[0].Now.Warnings, "the last role of orders at city-b is unknown. Confirm only if it was a replica")
+}
