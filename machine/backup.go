@@ -187,6 +187,9 @@ func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
 	if presence == Moving {
 		return nil, "", errors.New("it is migrating")
 	}
+	if err = b.machine.checkUnshared(b.SkipDisks); err != nil {
+		return nil, "", err
+	}
 	if err = b.workspace().create(b.hypervisor); err != nil {
 		return nil, "", err
 	}

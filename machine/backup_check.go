@@ -59,10 +59,11 @@ func (h *Hypervisor) confinementHint(folder string) string {
 	return ""
 }
 
-// Limits are the facts about a machine that make its backups weaker or slower.
+// Limits are the facts about a machine that make its backups weaker, slower or impossible.
 type Limits struct {
 	NoAgent       bool              // it runs without a guest agent
 	WithoutBitmap []string          // devices that are not in the format qcow2
+	Shared        []SharedDisk      // they stop each backup
 	UnknownSkips  []string          // names in skip_disks that are no disk
 	Checkpoints   map[string]string // the series of each checkpoint of Pharos, by its name
 	Snapshots     int32             // internal ones, to which libvirt can't revert while there is a checkpoint
@@ -80,6 +81,10 @@ func (m Machine) BackupLimits(skip []string) (l Limits, err error) {
 		return l, err
 	}
 	l.Snapshots, err = m.snapshots()
+	if err != nil {
+		return l, err
+	}
+	l.Shared, err = m.sharedDisks(storedDisks(live, skip))
 	if err != nil {
 		return l, err
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+	"libvirt.org/go/libvirtxml"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -33,6 +34,11 @@ type Needs struct {
 	Files     map[string]string `json:"files,omitempty"`
 	Firmware  *Firmware         `json:"firmware,omitempty"` // nil unless the definition names a UEFI
 	Resources []Resource        `json:"resources,omitempty"`
+
+	// These stored disks become ordinary images of the machine alone.
+	Shared    []string `json:"shared,omitzero"`    // other machines can write them
+	LUNs      []string `json:"luns,omitzero"`      // they pass SCSI commands through
+	Transient []string `json:"transient,omitzero"` // their changes are discarded at each shutdown
 }
 
 // NeedsOf returns the needs of a stored definition. stored reports whether the recovery point has a disk, and
@@ -65,11 +71,26 @@ func NeedsOf(definition string, stored func(disk string) bool, variables int) (*
 		}
 	}
 	for _, disk := range d.Devices.Disks {
-		if !isDrive(disk) && !stored(disk.Target.Dev) {
+		if stored(disk.Target.Dev) {
+			n.noteStored(disk)
+		} else if !isDrive(disk) {
 			n.Skipped = append(n.Skipped, disk.Target.Dev)
 		}
 	}
 	return n, nil
+}
+
+// noteStored notes the properties of a stored disk that removeSources takes away.
+func (n *Needs) noteStored(disk libvirtxml.DomainDisk) {
+	if isMarkedShared(disk) {
+		n.Shared = append(n.Shared, disk.Target.Dev)
+	}
+	if disk.Device == "lun" {
+		n.LUNs = append(n.LUNs, disk.Target.Dev)
+	}
+	if disk.Transient != nil {
+		n.Transient = append(n.Transient, disk.Target.Dev)
+	}
 }
 
 // removed returns the elements of the definition that a place does not allow.
@@ -91,6 +112,12 @@ func (h Host) Warnings(n Needs, at Place) (all []string) {
 	}
 	if len(n.Skipped) > 0 {
 		all = append(all, "the machine starts without "+words.And(n.Skipped)+unlessAtHome+", which the recovery point does not have")
+	}
+	if len(n.LUNs) > 0 {
+		all = append(all, "SCSI commands for "+words.And(n.LUNs)+" no longer reach a device, and the guest finds an image with another ID")
+	}
+	if len(n.Transient) > 0 {
+		all = append(all, "writes to "+words.And(n.Transient)+" are no longer discarded at a shutdown")
 	}
 	if n.TPM {
 		all = append(all, "the state of its TPM is not stored: keep the recovery keys of encrypted disks at hand")
@@ -248,6 +275,7 @@ func (h Host) Obstacles(name string, n Needs, at Place) (all []words.Obstacle) {
 	add(!runs, true, fmt.Sprintf("the hypervisor can't run %s machines with %s", n.Arch, n.Type), "see virt-host-validate qemu")
 	add(runs && !slices.Contains(arch.Models, n.Model), true, "the hypervisor has no machine type "+n.Model, "install the QEMU of the source there")
 	add(n.Devices > 0, false, "the machine has "+words.Count(n.Devices, "passed-through device")+", which it would lose", "remove that from the machine")
+	add(len(n.Shared) > 0, false, "the machine shares "+words.And(n.Shared)+" with other machines, but would get a copy of its own", SharedRemedy)
 	lost := only(n.removed(at), essential.MatchString)
 	add(len(lost) > 0, false, "the machine may not work without "+words.And(lost), "remove that from the machine, or add it to allow in its place")
 	if f := n.Firmware; f != nil {

@@ -183,6 +183,28 @@ func (m Machine) fullDefinition() (string, error) {
 	return m.rpc.DomainGetXMLDesc(m.domain, libvirt.DomainXMLInactive|libvirt.DomainXMLSecure)
 }
 
+// machinesOfHost returns all machines of its hypervisor, also those that are shut off.
+func (m Machine) machinesOfHost() (all []Machine, err error) {
+	domains, _, err := m.rpc.ConnectListAllDomains(1, 0)
+	for _, d := range domains {
+		all = append(all, Machine{m.rpc, d})
+	}
+	return all, err
+}
+
+// volumePath returns the path of a volume of its hypervisor.
+func (m Machine) volumePath(pool, name string) (string, error) {
+	p, err := m.rpc.StoragePoolLookupByName(pool)
+	if err != nil {
+		return "", err
+	}
+	v, err := m.rpc.StorageVolLookupByName(p, name)
+	if err != nil {
+		return "", err
+	}
+	return m.rpc.StorageVolGetPath(v)
+}
+
 func (m Machine) hasSavedState() (bool, error) {
 	has, err := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
 	return has != 0, err

@@ -34,6 +34,7 @@ func isDrive(disk libvirtxml.DomainDisk) bool {
 }
 
 // removeSources removes the images of all disks. Drives become empty. Other disks are removed unless they are stored.
+// Needs names the properties that a stored disk loses.
 func removeSources(d *libvirtxml.Domain, stored func(disk string) bool) {
 	var disks []libvirtxml.DomainDisk
 	for _, disk := range d.Devices.Disks {

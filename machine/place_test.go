@@ -95,3 +95,33 @@ func TestVolumesOfOtherRunsAreNotTaken(t *testing.T) {
 		}
 	}
 }
+
+func TestChangesOfDisksAreNamed(t *testing.T) {
+	const shared = "the machine shares sdb with other machines, but would get a copy of its own"
+	for _, tt := range []struct{ name, device, elements, obstacle, warning string }{
+		{name: "ordinary", device: "disk"},
+		{name: "shareable", device: "disk", elements: "<shareable/>", obstacle: shared},
+		{name: "read-only", device: "disk", elements: "<readonly/><shareable/>"},
+		{name: "skipped", device: "disk", elements: "<shareable/>", warning: "starts without sdb"},
+		{name: "transient", device: "disk", elements: "<transient/>", warning: "writes to sdb are no longer discarded"},
+		{name: "LUN", device: "lun", warning: "SCSI commands for sdb no longer reach"},
+		{name: "reservations", device: "lun", elements: "<source dev='/dev/sdx'><reservations managed='yes'/></source>", obstacle: shared, warning: "SCSI"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			definition := "<domain><memory>1</memory><os><type>hvm</type></os><devices><disk type='block' device='" + tt.device + "'>" +
+				tt.elements + "<target dev='sdb'/></disk></devices></domain>"
+			needs, err := NeedsOf(definition, func(string) bool { return tt.name != "skipped" }, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			host := Host{Pools: map[string]Pool{"": {Type: "dir"}}, Archs: map[string]Arch{"": {[]string{""}, []string{""}}}}
+			if found := strings.Join(words.Each(host.Obstacles("db", *needs, Place{}), words.Obstacle.Cause), "\n"); found != tt.obstacle {
+				t.Errorf("found the obstacles %q, expected %q", found, tt.obstacle)
+			}
+			found := strings.Join(host.Warnings(*needs, Place{}), "\n")
+			if !strings.Contains(found, tt.warning) || tt.warning == "" && found != "" {
+				t.Errorf("found the warnings %q, expected %q", found, tt.warning)
+			}
+		})
+	}
+}

@@ -65,6 +65,9 @@ func (d *doctor) machine(h *machine.Hypervisor, ds replication.Dataset) []Findin
 		return []Finding{failed(err, "see the log of libvirt")}
 	}
 	findings := []Finding{passed("the machine %s is defined here", name)}
+	for _, disk := range limits.Shared {
+		findings = append(findings, failed("it can be neither backed up nor moved: "+disk.String(), machine.SharedRemedy))
+	}
 	warn := func(applies bool, text, remedy string) {
 		if applies {
 			findings = append(findings, Finding{Result: Warning, Text: text, Remedy: remedy})
