@@ -49,6 +49,8 @@ type bucket struct {
 	lock  Lock
 	// denied is the Unix time at which the deletion of a version was last denied. Each attempt is in the audit log.
 	denied atomic.Int64
+	// seaweedFS reports that SeaweedFS has answered the last request of a listing.
+	seaweedFS atomic.Bool
 }
 
 const (

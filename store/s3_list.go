@@ -44,6 +44,18 @@ func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 	}
 }
 
+// MayOmitObjects reports whether a store is known to end listings early without an error. SeaweedFS 4.18
+// does so after about 1,000 delete markers in a folder. The store must have been listed before.
+func MayOmitObjects(ctx context.Context, s Store) (bool, error) {
+	b, is := s.(*bucket)
+	if !is || !b.seaweedFS.Load() {
+		return false, nil
+	}
+	v, err := b.core.GetBucketVersioning(ctx, b.name)
+	hasMarkers := v.Enabled() || v.Suspended()
+	return hasMarkers, b.wrap("read the versioning of", "", err)
+}
+
 // hidden reports whether a listing with the prefix leaves the key out.
 func hidden(key, prefix string) bool {
 	return strings.HasPrefix(key, Folder) && !strings.HasPrefix(prefix, Folder)
@@ -122,6 +134,7 @@ func (b *bucket) requestPage(ctx context.Context, query url.Values) ([]byte, err
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	b.seaweedFS.Store(strings.HasPrefix(resp.Header.Get("Server"), "SeaweedFS"))
 	if resp.StatusCode != http.StatusOK {
 		return nil, errors.New(resp.Status)
 	}

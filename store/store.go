@@ -167,7 +167,8 @@ type Store interface {
 	IsTree() bool
 	// List returns the objects whose keys begin with prefix and follow after. A directory lists them in the byte order of
 	// their keys. A bucket has the order of its server: SeaweedFS lists a/b before a.txt.
-	// It continues after an UnlistedError and ends after any other. A listing without an error is complete.
+	// It continues after an UnlistedError and ends after any other. A listing without an error is complete,
+	// unless the server is faulty: see MayOmitObjects.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	Stat(ctx context.Context, key string) (Object, error)
 	// Open reads an object. The reader fails with ErrChanged if the object changes meanwhile; see Range.Growing.

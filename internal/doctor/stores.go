@@ -121,11 +121,23 @@ func (d *doctor) list(ctx context.Context, l replication.Location) Finding {
 	}
 	switch {
 	case err == nil:
-		return passed("%s can be listed", l.Name)
+		return completeListings(ctx, l, at.Store)
 	case l.Dir != "" && !store.Remote(at.Store) && errors.Is(err, fs.ErrPermission):
 		return d.unreadable(err)
 	}
 	return d.storeFailure(l, err)
+}
+
+// completeListings returns the finding for a store that was listed.
+func completeListings(ctx context.Context, l replication.Location, s store.Store) Finding {
+	const fault = "with versioning, SeaweedFS 4.18 omits objects from listings after many deletes, so copies and restores can lack them"
+	switch omits, err := store.MayOmitObjects(ctx, s); {
+	case err != nil:
+		return notTested(fmt.Sprintf("%s (%v)", fault, err), "allow s3:GetBucketVersioning, or make sure that the bucket never had versioning")
+	case omits:
+		return Finding{Result: Warning, Text: fault, Remedy: "use a bucket that never had versioning, or another server"}
+	}
+	return passed("%s can be listed", l.Name)
 }
 
 // write runs the test with which each job starts.
@@ -134,8 +146,9 @@ func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []s
 	if err != nil {
 		return d.storeFailure(l, err)
 	}
-	if f := d.list(ctx, l); f.Result != OK { // a server that does not answer costs only one request
-		return f
+	listed := d.list(ctx, l)
+	if listed.Result != OK && listed.Result != Warning { // a server that does not answer costs only one request
+		return listed
 	}
 	features, err := store.Check(ctx, at.Store)
 	switch {
@@ -149,6 +162,8 @@ func (d *doctor) write(ctx context.Context, l replication.Location, unpinned []s
 			Result: Warning, Remedy: fmt.Sprintf("remove it from the bucket %s, and use stores.%s.lock", l.S3.Bucket, l.Name),
 			Text: "it has a default retention, which ends for old blocks that are still needed, and keeps every version of a lease",
 		}
+	case listed.Result == Warning:
+		return listed
 	}
 	return passed("can be written: %s", features)
 }

@@ -107,7 +107,7 @@ func (r *Pass) fail(ctx context.Context, key string, a attempt) error {
 	// Another attempt would get the same answer.
 	invalid := errors.Is(a.err, store.ErrKey) || errors.Is(a.err, store.ErrRejected)
 	copyDenied := errors.Is(a.err, store.ErrCredentials) && !a.compares
-	refused := invalid || copyDenied
+	refused := invalid || copyDenied || errors.Is(a.err, errNotListed)
 	if errors.Is(a.err, store.ErrInTheWay) && !r.scanned && !r.restores {
 		refused = false // the deletes of a collector are not applied yet
 	}

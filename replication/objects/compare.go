@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -176,7 +177,7 @@ type Difference struct {
 // Compare calls found for each difference, in the order of the keys, and returns the number of objects at the source.
 // With contents it reads all objects of both sides. It changes nothing, and compares no modes and times.
 func Compare(ctx context.Context, source, target Place, excluded exclude.Patterns, contents bool, found func(Difference)) (int, error) {
-	c := newCopier(source, target, true, meter.NewLimiter(0), &meter.Progress{})
+	c := newCopier(source, target, true, meter.NewLimiter(0), &meter.Progress{Started: time.Now()})
 	c.reversed = true // perhaps
 	c.exclude = excluded
 	objects := 0
@@ -241,6 +242,9 @@ func (c *copier) difference(ctx context.Context, p pair, contents bool) Differen
 	case p.missing():
 		return Difference{Kind: "+", Key: p.key}
 	case p.extra():
+		if _, err := c.confirmDeleted(ctx, p.key); errors.Is(err, errNotListed) {
+			return Difference{Kind: "!", Key: p.key, Error: err.Error()}
+		}
 		return Difference{Kind: "-", Key: p.key}
 	}
 	d, err := c.compare(ctx, p)

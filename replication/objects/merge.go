@@ -41,8 +41,7 @@ func (p Place) entries(ctx context.Context, below string) iter.Seq2[store.Object
 		for o, err := range p.Store.List(ctx, p.Prefix+below, "") {
 			if err == nil {
 				o.Key = strings.TrimPrefix(o.Key, p.Prefix)
-				namedLikeFolder := o.Key == "" || strings.HasSuffix(o.Key, "/")
-				if o.Size == 0 && !isFolder(o) && namedLikeFolder {
+				if isFolderMarker(o) {
 					continue
 				}
 			}
@@ -55,6 +54,12 @@ func (p Place) entries(ctx context.Context, below string) iter.Seq2[store.Object
 			}
 		}
 	}
+}
+
+// isFolderMarker reports whether an object of a bucket only stands for a folder. Its key is relative to its place.
+func isFolderMarker(o store.Object) bool {
+	namedLikeFolder := o.Key == "" || strings.HasSuffix(o.Key, "/")
+	return o.Size == 0 && !isFolder(o) && namedLikeFolder
 }
 
 // hasVanished reports whether an error of a listing stands for an entry that was deleted or renamed meanwhile.

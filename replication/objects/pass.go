@@ -546,6 +546,11 @@ func (r *Pass) replace(p pair, unreadable bool) func(ctx context.Context) error 
 	former.Key = r.to.Prefix + p.key
 	saved, publish := r.opts.Features.Versioning && !p.conflict, r.publishing(p)
 	return func(ctx context.Context) error {
+		if p.extra() {
+			if deleted, err := r.confirmDeleted(ctx, p.key); !deleted {
+				return err
+			}
+		}
 		if !saved { // a second time it could replace the former object in the trash by its successor
 			err := keepFormer(ctx, r.to.Store, former, r.formerFolder(p), p.key)
 			if err != nil && !unreadable {
