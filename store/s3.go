@@ -82,7 +82,7 @@ func OpenS3(cfg S3) (Store, error) {
 		lookup = minio.BucketLookupDNS
 	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: credentials.New(&provider{keys: keys}), Secure: u.Scheme == "https", Transport: client,
+		Creds: credentials.New(&provider{keys: keys}), Secure: u.Scheme == "https", Transport: verbatim{client},
 		Region: cmp.Or(cfg.Region, "us-east-1"), BucketLookup: lookup, MaxRetries: tries,
 	})
 	if err != nil {
@@ -231,28 +231,10 @@ func (b *bucket) Stat(ctx context.Context, key string) (Object, error) {
 
 // object converts the answer to a GET or HEAD of a whole object.
 func (b *bucket) object(o minio.ObjectInfo) Object {
-	header := make(map[string]string)
-	for name, values := range o.Metadata {
-		if copied[name] || strings.HasPrefix(name, metaPrefix) {
-			header[name] = values[0]
-		}
-	}
-	if !o.Expires.IsZero() {
-		header["Expires"] = o.Expires.UTC().Format(http.TimeFormat)
-	}
 	return Object{
-		Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(o.LastModified), Header: header,
+		Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(o.LastModified), Header: objectHeader(o.Headers),
 		Encryption: o.Metadata.Get("X-Amz-Server-Side-Encryption"), Version: o.VersionID,
 	}
-}
-
-// metaPrefix begins the headers of user metadata.
-const metaPrefix = "X-Amz-Meta-"
-
-// copied are the headers, beside user metadata, that belong to an object.
-var copied = map[string]bool{
-	"Content-Type": true, "Content-Encoding": true, "Content-Disposition": true, "Content-Language": true,
-	"Cache-Control": true,
 }
 
 func (b *bucket) Open(ctx context.Context, key string, r Range) (io.ReadCloser, Object, error) {

@@ -1,0 +1,48 @@
+package objects
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/storetest"
+)
+
+// TestHeadersAreCopiedAsTheyAre copies objects from a bucket to a directory, and from there to another bucket.
+func TestHeadersAreCopiedAsTheyAre(t *testing.T) {
+	tier.System(t)
+	server := storetest.StartServer(t)
+	for _, tt := range []struct{ key, name, value string }{
+		{"redirect", "X-Amz-Website-Redirect-Location", "/new.html"},
+		{"date", "Expires", "Tue, 01 Jan 2030 00:00:00 GMT"},
+		{"zero", "Expires", "0"},
+		{"iso", "Expires", "2030-01-01T00:00:00Z"},
+		{"encoded", "X-Amz-Meta-Name", "=?UTF-8?B?R3LDvMOfZQ==?="},
+		{"newline", "X-Amz-Meta-Name", "=?UTF-8?Q?a=0Ab?="},
+	} {
+		invalidDate := tt.name == "Expires" && !strings.HasSuffix(tt.value, "GMT")
+		if storetest.IsSeaweedFS() && (invalidDate || tt.key == "redirect") {
+			continue // it can't store them
+		}
+		t.Run(tt.key, func(t *testing.T) {
+			source, target := Place{server.Bucket(t, "source"), ""}, Place{server.Bucket(t, "target"), ""}
+			between := Place{storetest.OpenTree(t, t.TempDir()), ""}
+			w := store.Write{Key: tt.key, Body: strings.NewReader("x"), Size: 1, Header: map[string]string{tt.name: tt.value}}
+			if _, err := source.Store.Put(t.Context(), w); err != nil {
+				t.Fatal(err)
+			}
+			if found := stat(t, source, tt.key).Header[tt.name]; found != tt.value {
+				t.Fatalf("found %q at the source, expected %q", found, tt.value)
+			}
+			for _, way := range [][2]Place{{source, between}, {between, target}} {
+				if err := pass(t, way[0], way[1], nil); err != nil {
+					t.Fatal(err)
+				}
+				if found := stat(t, way[1], tt.key).Header[tt.name]; found != tt.value {
+					t.Errorf("found %q in %s, expected %q", found, way[1], tt.value)
+				}
+			}
+		})
+	}
+}
