@@ -200,7 +200,7 @@ type EndpointStatus struct {
 	Percent int            `json:"percent,omitempty"` // percentage of the full weight during a ramp; 0 without a ramp
 	Targets []TargetStatus `json:"targets"`
 	AnyUp   bool           `json:"any_up,omitempty"`   // one healthy target is enough
-	NoRoute string         `json:"no_route,omitempty"` // why its VIP has no route; "" if it has one, or has several sites
+	NoRoute string         `json:"no_route,omitempty"` // why its VIP has no working route; "" if it has one, or has several sites
 	// BySite has the state of a shared address at each of its Sites; nil if it has a single site.
 	BySite []EndpointSiteStatus `json:"by_site,omitempty"`
 	// IPv6 is set if the endpoint has both families, and their health differs. Health, Since and
@@ -215,7 +215,7 @@ type EndpointSiteStatus struct {
 	Since   time.Time      `json:"since,omitzero"`
 	Targets []TargetStatus `json:"targets"`
 	AnyUp   bool           `json:"any_up,omitempty"`   // one healthy target is enough
-	NoRoute string         `json:"no_route,omitempty"` // why the site has no route to its VIP
+	NoRoute string         `json:"no_route,omitempty"` // why the site has no working route to its VIP
 	IPv6    *FamilyStatus  `json:"ipv6,omitzero"`      // see EndpointStatus
 }
 

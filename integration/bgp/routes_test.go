@@ -77,3 +77,45 @@ func TestAnswerFollowsTheRoute(t *testing.T) {
 		return nil
 	})
 }
+
+// TestAnswerFollowsTheCheckOfTheVIP has load balancers that work on the addresses of their hosts, but
+// not on a VIP. The service mail has the VIPs of portal, and another port.
+func TestAnswerFollowsTheCheckOfTheVIP(t *testing.T) {
+	tier.System(t)
+	const mail = `  mail:
+    names: [mail.shop.example]
+    endpoints:
+      - {site: city-a, address: 203.0.113.40, check_address: 10.1.0.5}
+      - {site: city-b, address: 203.0.113.41, check_address: 10.2.0.5}
+    check: {tcp: {port: 53}}
+bgp:
+`
+	n := newNetwork(t)
+	core, client := n.bird(), n.client()
+	config := strings.ReplaceAll(nodeConfig, "interval: 200ms, timeout: 100ms, fall: 2", "interval: 500ms, timeout: 400ms, fall: 6")
+	a, b := startNodes(t, n, strings.Replace(config, "bgp:\n", mail, 1))
+	a.awaitPortal()
+	b.awaitPortal()
+	firewall := func(p *pharosNode, command string) {
+		t.Helper()
+		if out, err := p.Run(t.Context(), "nft", command); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	const drop = "table inet vip { chain in { type filter hook input priority 0; ip daddr 203.0.113.0/24 tcp dport 8080 drop; }; }"
+	status := func() (string, error) { return a.node.Run("status", "--verbose") }
+
+	firewall(b, drop)
+	n.shows("no working route to "+portalB+": the VIP fails its check on edge-b1", status)
+	n.shows("safety rule last-endpoint", func() (string, error) {
+		return fmt.Sprint(a.node.Run("drain", "site/city-a", "--dry-run")), nil
+	})
+
+	firewall(a, drop)
+	n.shows("2 of 3 services are down", status) // but not mail
+	n.routed(core, portalA, "10.1.0.5")
+	n.routed(core, portalB, "10.2.0.5")
+
+	firewall(b, "delete table inet vip")
+	n.answers(client, portalB)
+}

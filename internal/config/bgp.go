@@ -57,7 +57,14 @@ type VIP struct {
 // VIPCheck is a health check of a VIP on this host.
 type VIPCheck struct {
 	probe.Target
+	Service    policy.ServiceID
 	Fall, Rise int
+}
+
+// serviceCheck is a health check with its service.
+type serviceCheck struct {
+	*check
+	service policy.ServiceID
 }
 
 const (
@@ -272,8 +279,8 @@ func (r *settingsReader) vipChecks(a netip.Addr) []VIPCheck {
 	for _, c := range r.addressChecks[a] {
 		t := c.of(a)
 		t.Names = r.redirectNames(t)
-		r.validateFiles(c, t)
-		list = append(list, VIPCheck{t, c.fall, c.rise})
+		r.validateFiles(c.check, t)
+		list = append(list, VIPCheck{t, c.service, c.fall, c.rise})
 	}
 	return list
 }

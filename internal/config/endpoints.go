@@ -66,7 +66,7 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 	for _, a := range e.Addresses {
 		r.recordAnnouncement(n, s.ID, a, sites)
 		if c != nil {
-			r.addressChecks[a] = append(r.addressChecks[a], c)
+			r.addressChecks[a] = append(r.addressChecks[a], serviceCheck{c, s.ID})
 		}
 	}
 	probed := r.readCheckAddresses(n, &e, c, sites)

@@ -33,17 +33,17 @@ type settingsReader struct {
 	zoneKeyNodes     map[string]*yamlNode // by the name of the key files
 	zoneSet          map[string]bool
 	secondaries      map[string]*secondary
-	targets          []checkedTarget              // targets of all nodes, without duplicates
-	announcements    map[netip.Addr]announcement  // by endpoint address
-	serviceNodes     map[string]*yamlNode         // by service name
-	checkAddresses   []checkedAddress             // validated when all services are known
-	addressChecks    map[netip.Addr][]*check      // checks of the services with an endpoint address
-	hostUses         map[string]hostUse           // by host
-	checks           []*check                     // all that are valid
-	steered          []string                     // names of all services, sorted
-	servicesAt       map[string][]*policy.Service // by the address or host that they check
-	urlFiles         []urlSource                  // read once this node is known
-	namedPaths       []string                     // all files and directories that keys name
+	targets          []checkedTarget               // targets of all nodes, without duplicates
+	announcements    map[netip.Addr]announcement   // by endpoint address
+	serviceNodes     map[string]*yamlNode          // by service name
+	checkAddresses   []checkedAddress              // validated when all services are known
+	addressChecks    map[netip.Addr][]serviceCheck // checks of the services with an endpoint address
+	hostUses         map[string]hostUse            // by host
+	checks           []*check                      // all that are valid
+	steered          []string                      // names of all services, sorted
+	servicesAt       map[string][]*policy.Service  // by the address or host that they check
+	urlFiles         []urlSource                   // read once this node is known
+	namedPaths       []string                      // all files and directories that keys name
 	storeNames       []string
 	storeLocks       map[string]store.Lock
 	keyFile          string // encryption.key_file
@@ -53,7 +53,7 @@ type settingsReader struct {
 func (r *settingsReader) readAll(root *yamlNode) {
 	r.sites = make(map[policy.SiteID]*policy.Site)
 	r.announcements = make(map[netip.Addr]announcement)
-	r.addressChecks = make(map[netip.Addr][]*check)
+	r.addressChecks = make(map[netip.Addr][]serviceCheck)
 	r.serviceNodes = make(map[string]*yamlNode)
 	r.hostUses = make(map[string]hostUse)
 	r.zoneKeyNodes = make(map[string]*yamlNode)

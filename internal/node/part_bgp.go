@@ -40,13 +40,15 @@ type announcer struct {
 	answered map[netip.Addr]time.Time // until then, resolvers may answer with a withdrawn VIP
 	services map[netip.Addr][]policy.ServiceID
 	checks   map[policy.TargetID]*localCheck // of all VIPs
-	reasons  map[netip.Addr]string           // why a route is not announced
+	checkOf  map[decide.ServiceVIP]*localCheck
+	reasons  map[netip.Addr]string // why a route is not announced
 }
 
 type localCheck struct {
 	decide.LocalCheck
 	vip     netip.Addr
 	present bool // the VIP was on this host at the end of the last check
+	failed  bool // it has failed itself, or so has the former check of its service; see formerChecks
 }
 
 func (n *Node) bgpPart(b *builder) (part, error) {
@@ -125,16 +127,19 @@ func (a *announcer) useChecks(vips []config.VIP) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	checks, targets := map[policy.TargetID]*localCheck{}, []probe.Target{}
-	former := a.formerChecks(vips)
-	a.services = map[netip.Addr][]policy.ServiceID{}
+	former, failing := a.formerChecks(vips), a.failingVIPs()
+	a.services, a.checkOf = map[netip.Addr][]policy.ServiceID{}, map[decide.ServiceVIP]*localCheck{}
 	for _, v := range vips {
 		a.services[v.Address] = v.Services
 		for _, c := range v.Checks {
-			checks[c.ID] = a.checks[c.ID]
+			key := decide.ServiceVIP{Service: c.Service, Address: v.Address}
+			checks[c.ID] = cmp.Or(checks[c.ID], a.checks[c.ID]) // services can have the same check
 			if checks[c.ID] == nil {
 				f := former[v.Address]
-				checks[c.ID] = &localCheck{decide.LocalCheck{Fall: c.Fall, Rise: c.Rise, Health: f.Health, Reason: f.Reason}, v.Address, f.present}
+				start := decide.LocalCheck{Fall: c.Fall, Rise: c.Rise, Health: f.Health, Reason: f.Reason}
+				checks[c.ID] = &localCheck{LocalCheck: start, vip: v.Address, present: f.present, failed: failing[key]}
 			}
+			a.checkOf[key] = checks[c.ID]
 			targets = append(targets, c.Target)
 		}
 	}
@@ -163,6 +168,18 @@ func (a *announcer) formerChecks(next []config.VIP) map[netip.Addr]localCheck {
 	return former
 }
 
+// failingVIPs returns the VIPs on which the check of a service fails. The caller must hold mu.
+func (a *announcer) failingVIPs() decide.FailingVIPs {
+	failing := decide.FailingVIPs{}
+	for key, c := range a.checkOf {
+		// After a reload, a check can be down only because it started from the check of another service.
+		if c.Health == policy.Down && c.failed {
+			failing[key] = true
+		}
+	}
+	return failing
+}
+
 // count takes the result of a local check.
 func (a *announcer) count(o policy.Observation) {
 	a.mu.Lock()
@@ -177,6 +194,9 @@ func (a *announcer) count(o policy.Observation) {
 	}
 	before := c.Health
 	c.Add(o)
+	if o.Outcome != policy.Success && o.Outcome != policy.Unable {
+		c.failed = true
+	}
 	if c.Health != before {
 		signal(a.changed)
 	}

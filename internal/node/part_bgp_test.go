@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"strings"
 	"testing"
@@ -94,6 +95,33 @@ func TestChangedLocalCheckKeepsTheRoute(t *testing.T) {
 		expect("after the reload", tc.want)
 		results()
 		expect("with results", tc.finally)
+	}
+}
+
+// A reload that changes the checks of two services on one VIP leaves each service its own state.
+func TestChangedLocalChecksKeepTheirServices(t *testing.T) {
+	address := netip.MustParseAddr("127.0.0.77")
+	vips := func(version policy.TargetID) []config.VIP {
+		v := config.VIP{Address: address}
+		for _, service := range []policy.ServiceID{"mail", "pay"} {
+			target := probe.Target{ID: policy.TargetID(service) + version, Address: address, Check: probe.Check{TCP: &probe.TCP{Port: 80}}}
+			v.Checks = append(v.Checks, config.VIPCheck{Target: target, Service: service, Fall: 2, Rise: 2})
+		}
+		return []config.VIP{v}
+	}
+	a := &announcer{changed: make(chan struct{}, 1)}
+	a.prober = probe.New(probe.Config{}, a.count, slog.New(slog.DiscardHandler), nil)
+	a.useChecks(vips("1"))
+	for range 3 {
+		a.count(policy.Observation{Target: "mail1", Outcome: policy.Success})
+		a.count(policy.Observation{Target: "pay1", Outcome: policy.Refused})
+	}
+	want := decide.FailingVIPs{{Service: "pay", Address: address}: true}
+	for _, version := range []policy.TargetID{"1", "2"} {
+		a.useChecks(vips(version))
+		if got := a.failingVIPs(); !maps.Equal(got, want) {
+			t.Errorf("version %s: found %v, expected %v", version, got, want)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -24,8 +25,8 @@ const (
 	handOverLimit = 20 * time.Second
 )
 
-// routeVoter tells the decision to which VIPs this node has a route, and orders the start and the
-// stop of the node so that DNS names only those.
+// routeVoter tells the decision to which VIPs this node has a route, and which of them fail their
+// checks. It orders the start and the stop of the node so that DNS names only VIPs with a route.
 type routeVoter struct {
 	node      *Node
 	announcer *announcer
@@ -41,9 +42,14 @@ func (r *routeVoter) run(ctx context.Context) error {
 	defer stop()
 	var ages routeAges
 	var reported decide.Routed
+	var reportedFailing decide.FailingVIPs
 	polling.Go(func() {
 		_ = every(ctx, routePoll, func() { // it never fails
-			list, all := r.announcer.routed(r.node.state().waitingForPeers)
+			list, failing, all := r.announcer.routed(r.node.state().waitingForPeers)
+			if !maps.Equal(failing, reportedFailing) { // first, so that a new route to a failing VIP is never up
+				reportedFailing = failing
+				r.step(ctx, failing)
+			}
 			if list = ages.settled(list, time.Now()); !slices.Equal(list, reported) {
 				reported = list
 				r.step(ctx, reported)
@@ -58,9 +64,10 @@ func (r *routeVoter) step(ctx context.Context, e decide.Event) {
 	_ = r.node.loop.submit(ctx, func(time.Time) { r.node.loop.step(e) }) // it fails only while the node stops
 }
 
-// routed returns the VIPs with a route, and the number of all VIPs. A VIP counts too if only an order
-// withdraws it: a drain is no failure, and the route returns with its end.
-func (a *announcer) routed(waitingForPeers bool) (list []netip.Addr, all int) {
+// routed returns the VIPs with a route, the VIPs that fail a check, and the number of all VIPs.
+// A route counts too if only an order withdraws it: a drain is no failure, and the route returns
+// with its end.
+func (a *announcer) routed(waitingForPeers bool) (list []netip.Addr, failing decide.FailingVIPs, all int) {
 	routable := a.speaker.Routable()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,7 +82,7 @@ func (a *announcer) routed(waitingForPeers bool) (list []netip.Addr, all int) {
 			list = append(list, v.Address)
 		}
 	}
-	return list, len(a.vips)
+	return list, a.failingVIPs(), len(a.vips)
 }
 
 // routeAges has the start of each route.

@@ -26,6 +26,7 @@ import (
 //	cut A B · deaf A B (A receives nothing from B) · mend [A B]   nodes or sites; alone A: cut from all
 //	fail TARGET|* [how] [NODE...] · heal TARGET|* [NODE...]
 //	routed NODE [VIP...]            the node has routes to exactly these VIPs
+//	failing NODE [SERVICE=VIP...]   exactly these checks fail on its host
 //	stopping NODE · handover NODE · routes NODE
 //	quiet · verbose                 hide or show the changes
 //	endpoints NODE                  the health of each endpoint
@@ -135,7 +136,7 @@ func (s *tale) command(f []string) {
 		s.network(f)
 	case "fail", "heal":
 		s.damage(f)
-	case "routed", "stopping", "handover", "routes", "endpoints":
+	case "routed", "failing", "stopping", "handover", "routes", "endpoints":
 		s.routing(f[0], s.members(f[1:2])[0], f[2:])
 	case "quiet", "verbose":
 		s.m.quiet = f[0] == "quiet"
@@ -169,6 +170,13 @@ func (s *tale) routing(command string, n *member, vips []string) {
 	switch command {
 	case "routed":
 		s.m.step(n, Routed(words.Each(vips, netip.MustParseAddr)))
+	case "failing":
+		failing := FailingVIPs{}
+		for _, text := range vips {
+			service, vip, _ := strings.Cut(text, "=")
+			failing[ServiceVIP{policy.ServiceID(service), netip.MustParseAddr(vip)}] = true
+		}
+		s.m.step(n, failing)
 	case "stopping":
 		s.m.step(n, Stopping{})
 	case "handover":

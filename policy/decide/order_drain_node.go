@@ -92,25 +92,32 @@ func (s *State) vipOn(a netip.Addr, n int) policy.VIP {
 		return v
 	}
 	v = policy.VIP{Address: a, Withdrawn: "node " + string(s.ix.nodes[n].ID) + " is drained"}
-	if len(s.announcing(a)) == 0 { // the endpoint is down without this route, so the answers change
-		for _, svc := range s.ix.vipServices[a] {
+	served := map[int]bool{} // by service
+	for _, r := range s.keptRoutes(a) {
+		served[r.svc] = served[r.svc] || len(s.announcersVoting(r, policy.Up)) > 0
+	}
+	for _, svc := range s.ix.vipServices[a] {
+		if !served[svc] { // its endpoint is down without this route, so the answers change
 			v.AnswerTTL = max(v.AnswerTTL, s.longestTTL(svc))
 		}
 	}
 	return v
 }
 
+// keptRoutes returns the routes of a VIP at the sites that may announce it.
+func (s *State) keptRoutes(a netip.Addr) (list []routeInfo) {
+	for _, r := range s.ix.routes {
+		if r.vip == a && s.vip(a, r.site).Withdrawn == "" {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
 // announcing returns the reachable nodes of all sites that have a route to a VIP and may keep it.
 func (s *State) announcing(a netip.Addr) (list []policy.NodeID) {
-	for _, r := range s.ix.routes {
-		if r.vip != a || s.vip(a, r.site).Withdrawn != "" {
-			continue
-		}
-		for _, n := range s.ix.announcers[r.site] {
-			if p := &s.peers[n]; p.reachable && !p.vote.Stopping && p.states.At(r.own) == policy.Up && !s.standsAside(n) {
-				list = append(list, s.ix.nodes[n].ID)
-			}
-		}
+	for _, r := range s.keptRoutes(a) {
+		list = appendNew(list, s.announcersVoting(r, policy.Up, checkFails)...)
 	}
 	return list
 }

@@ -17,7 +17,9 @@ import (
 const RouteGrace = 10 * time.Second
 
 // routeInfo is the route of a VIP at a site that has nodes with the role bgp: its announcers.
+// Each service of the VIP has its own, because a failed check of one service says nothing about the others.
 type routeInfo struct {
+	svc  int
 	site int
 	vip  netip.Addr
 	// A vote has two states for each route, after those of the targets. At the place own, an announcer
@@ -25,9 +27,19 @@ type routeInfo struct {
 	own, seen int
 }
 
+// checkFails is the vote of an announcer that has a route, while the check of the service fails on the VIP.
+const checkFails = unsure
+
+// ServiceVIP is a VIP as the address of one service.
+type ServiceVIP struct {
+	Service policy.ServiceID
+	Address netip.Addr
+}
+
 // routeState is the state of all routes. Its fields are immutable, and replaced on each change.
 type routeState struct {
 	own         []netip.Addr     // VIPs to which this node has a route
+	failing     FailingVIPs      // of this node
 	health      []combinedHealth // by route; known is set once it was up or down
 	due         time.Time        // the next end of a wait; zero if there is none
 	quorumSince time.Time        // zero without quorum
@@ -45,7 +57,7 @@ func (x *index) addRoutes() {
 			sites := in.eps[in.endpointAt(a)].at
 			for i, at := range sites {
 				if len(x.announcers[at.site]) > 0 {
-					sites[i].routes = append(at.routes, x.addRoute(a, at.site))
+					sites[i].routes = append(at.routes, x.addRoute(svc, a, at.site))
 					sites[i].announcers = x.announcerScopes(at.site)
 				}
 			}
@@ -53,13 +65,13 @@ func (x *index) addRoutes() {
 	}
 }
 
-// addRoute returns the route of a VIP at a site, and adds it if it is new.
-func (x *index) addRoute(vip netip.Addr, site int) int {
-	id := policy.TargetID(fmt.Sprintf("route %s %s", vip, x.sites[site].ID))
+// addRoute returns the route of a service's VIP at a site, and adds it if it is new.
+func (x *index) addRoute(svc int, vip netip.Addr, site int) int {
+	id := policy.TargetID(fmt.Sprintf("route %s %s %s", vip, x.sites[site].ID, x.services[svc].ID))
 	if _, ok := x.routePlace[id]; !ok {
 		own := len(x.targetList)
 		x.routePlace[id], x.routePlace[id+" seen"] = own, own+1
-		x.targetList, x.routes = append(x.targetList, id, id+" seen"), append(x.routes, routeInfo{site, vip, own, own + 1})
+		x.targetList, x.routes = append(x.targetList, id, id+" seen"), append(x.routes, routeInfo{svc, site, vip, own, own + 1})
 	}
 	return x.routeAt(x.routePlace[id])
 }
@@ -98,14 +110,14 @@ func (st *step) countRoutes() {
 	} else if st.routes.quorumSince.IsZero() {
 		st.routes.quorumSince = st.now
 	}
-	own := map[netip.Addr]policy.HealthState{}
+	routed := map[netip.Addr]bool{}
 	for _, a := range st.routes.own {
-		own[a] = policy.Up
+		routed[a] = true
 	}
 	st.routes.health = slices.Clone(st.routes.health)
 	for k, r := range st.ix.routes {
 		if slices.Contains(st.ix.announcers[r.site], st.ix.self) {
-			st.voteOnRoute(r.own, cmp.Or(own[r.vip], policy.Down))
+			st.voteOnRoute(r.own, st.ownRouteVote(r, routed[r.vip]))
 		}
 		h := &st.routes.health[k]
 		state := st.countRoute(r, *h)
@@ -114,12 +126,32 @@ func (st *step) countRoutes() {
 		}
 		before := *h
 		*h = combinedHealth{state: state, since: st.now, known: true}
-		st.touch(st.ix.vipServices[r.vip]...)
+		st.touch(r.svc)
 		st.vipsChanged = true
 		if before.known || state == policy.Down {
-			st.logChange("route", fmt.Sprintf("%s at %s", r.vip, st.ix.sites[r.site].ID), before.state.String(), state.String(), st.announcersText(r))
+			st.logChange("route", st.ix.routeName(r), before.state.String(), state.String(), st.announcersText(r))
 		}
 	}
+}
+
+// routeName returns the name of a route in the log. It has the service only if the VIP has several.
+func (x *index) routeName(r routeInfo) string {
+	name := fmt.Sprintf("%s at %s", r.vip, x.sites[r.site].ID)
+	if len(x.vipServices[r.vip]) > 1 {
+		name += " for " + string(x.services[r.svc].ID)
+	}
+	return name
+}
+
+// ownRouteVote returns the vote of this node on a route that it announces.
+func (s *State) ownRouteVote(r routeInfo, routed bool) policy.HealthState {
+	switch {
+	case !routed:
+		return policy.Down
+	case s.routes.failing[ServiceVIP{s.ix.services[r.svc].ID, r.vip}]:
+		return checkFails
+	}
+	return policy.Up
 }
 
 func (st *step) voteOnRoute(place int, v policy.HealthState) {
@@ -131,6 +163,7 @@ func (st *step) voteOnRoute(place int, v policy.HealthState) {
 
 // countRoute votes on a route and returns its health. It is down if all announcers report that they
 // have none, or if a majority of the sites reaches no announcer that has one.
+// A route to a VIP that fails its check counts as none.
 func (st *step) countRoute(r routeInfo, before combinedHealth) policy.HealthState {
 	reports, unreachable := st.routeReports(r)
 	seen := policy.Unknown
@@ -157,7 +190,7 @@ func (s *State) routeReports(r routeInfo) (reports tally, unreachable int) {
 			reports.down++
 		case !p.reachable:
 			unreachable++
-		case p.vote.Stopping:
+		case p.vote.Stopping, p.states.raw(r.own) == checkFails:
 			reports.down++
 		default:
 			reports.add(cmp.Or(p.states.At(r.own), unsure))
@@ -217,6 +250,9 @@ func (s *State) announcersText(r routeInfo) string {
 			text = "is unreachable"
 		case p.states.At(r.own) == policy.Up:
 			text = "announces it"
+		case p.states.raw(r.own) == checkFails:
+			parts = append(parts, "the VIP fails its check on "+string(s.ix.nodes[n].ID))
+			continue
 		}
 		parts = append(parts, string(s.ix.nodes[n].ID)+" "+text)
 	}
@@ -230,12 +266,33 @@ func (s *State) routeHealth(at endpointAtSite) (health policy.HealthState, why s
 	for _, k := range at.routes {
 		switch r := s.ix.routes[k]; s.routes.health[k].state {
 		case policy.Down:
-			return policy.Down, fmt.Sprintf("no route to %s: %s", r.vip, s.announcersText(r))
+			return policy.Down, s.noRouteText(r)
 		case policy.Unknown:
 			health, why = policy.Unknown, fmt.Sprintf("the route to %s is not confirmed: %s", r.vip, s.announcersText(r))
 		}
 	}
 	return health, why
+}
+
+// noRouteText returns the reason why a route is down.
+func (s *State) noRouteText(r routeInfo) string {
+	if len(s.announcersVoting(r, checkFails)) > 0 {
+		return fmt.Sprintf("no working route to %s: %s", r.vip, s.announcersText(r))
+	}
+	return fmt.Sprintf("no route to %s: %s", r.vip, s.announcersText(r))
+}
+
+// announcersVoting returns the announcers of a route with one of the given votes. It omits those that
+// are unreachable, stopping or drained.
+func (s *State) announcersVoting(r routeInfo, votes ...policy.HealthState) (list []policy.NodeID) {
+	for _, n := range s.ix.announcers[r.site] {
+		p := &s.peers[n]
+		counts := p.reachable && !p.vote.Stopping && !s.standsAside(n)
+		if counts && slices.Contains(votes, p.states.raw(r.own)) {
+			list = append(list, s.ix.nodes[n].ID)
+		}
+	}
+	return list
 }
 
 func (st *step) startStopping() {

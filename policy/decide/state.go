@@ -160,6 +160,8 @@ func Step(s *State, e Event, now time.Time) Effects {
 		st.setClock(policy.ClockVerdict(e))
 	case Routed:
 		st.routes.own, st.routesChanged = e, true
+	case FailingVIPs:
+		st.routes.failing, st.routesChanged = e, true
 	case Stopping:
 		st.startStopping()
 	case Tick:

@@ -40,6 +40,8 @@ type (
 	NotifierStatus struct{ Failing bool }
 	// Routed has all VIPs to which this node has a route, or would have one without an order.
 	Routed []netip.Addr
+	// FailingVIPs has all VIPs on which the check of a service fails on this node's host.
+	FailingVIPs map[ServiceVIP]bool
 	// Stopping reports that this node is about to withdraw its routes and to stop, see State.Handover.
 	Stopping struct{}
 	// ZonesLoaded describes the zones that this node now serves.
@@ -79,6 +81,7 @@ func (Countersigned) event()      {}
 func (Delivered) event()          {}
 func (NotifierStatus) event()     {}
 func (Routed) event()             {}
+func (FailingVIPs) event()        {}
 func (Stopping) event()           {}
 func (ZonesLoaded) event()        {}
 func (Merged) event()             {}

@@ -161,8 +161,8 @@ func (s *State) routeWarnings(after *State) []string {
 	return list
 }
 
-// LocalCheck is the health of a VIP by a check that this node makes on its own host. It is local to
-// the node and no vote.
+// LocalCheck is the health of a VIP by a check that this node makes on its own host. It sets the
+// preference of the node's route, and reaches the decision as FailingVIPs.
 type LocalCheck struct {
 	Fall, Rise int // results in a row that mark the VIP down or up
 

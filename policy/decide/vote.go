@@ -34,7 +34,7 @@ type Vote struct {
 type States []byte
 
 // unsure is the fourth state in a vote: the target is checked, but neither up nor down. It counts
-// as unknown. For a requirement, it tells that a node checks it.
+// as unknown. For a requirement, it tells that a node checks it. For a route, see checkFails.
 const unsure policy.HealthState = 3
 
 func newStates(n int) States { return make(States, (n+3)/4) }
