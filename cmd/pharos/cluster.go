@@ -141,6 +141,9 @@ func (p *page) quorum(m summary.Quorum) {
 	default:
 		p.linef("%s %s", p.paint(green, "quorum:"), reach)
 	}
+	for _, cut := range m.Cuts {
+		p.linef("%s", cut.Text())
+	}
 }
 
 func (p *page) votingSites(s api.ClusterStatus) {

@@ -104,7 +104,7 @@ groups:
           runbook_url: https://github.com/scloudstack/pharos/blob/main/docs/operations.md#listen-addresses
 
       - alert: PharosSiteMissing
-        expr: site:pharos_site_missing:trusted + on (cluster) group_left () max by (cluster) (pharos_quorum_margin)
+        expr: site:pharos_site_missing:trusted + on (cluster) group_left () min by (cluster) (pharos_quorum_margin >= 0)
         for: 5m
         labels: {severity: page}
         annotations:
@@ -270,9 +270,10 @@ groups:
           runbook_url: https://github.com/scloudstack/pharos/blob/main/docs/runbooks/production-site-lost.md
 
       # PharosSiteMissing has the margin in its summary. With one or two sites, the margin is never above 0.
+      # The lowest margin counts: the node with the highest may be at the next site that fails.
       - alert: PharosQuorumAtRisk
         expr: |
-          max by (cluster) (pharos_quorum_margin) == 0
+          min by (cluster) (pharos_quorum_margin >= 0) == 0
           and on (cluster) (pharos_quorum_voting_sites > 2 or site:pharos_site_lost:trusted)
           unless on (cluster) site:pharos_site_missing:trusted
         for: 10m

@@ -175,7 +175,10 @@ var partitions = []scenario{
 		c.set("a", reachable("b", 0), `pharos_site_reachable{site="sb"} 0`, "pharos_quorum_margin 0")
 		c.set("b", reachable("a", 0), `pharos_site_reachable{site="sa"} 0`, "pharos_quorum_margin 0")
 		c.set(all, warning("link-down", "link/dwdm"))
-	}, []string{`PharosLinkOverBudget link="dwdm"`}},
+	}, []string{`PharosLinkOverBudget link="dwdm"`, `PharosQuorumAtRisk`}},
+	{"one site receives nothing from another", func(c cluster) {
+		c.set("a", reachable("b", 0), `pharos_site_reachable{site="sb"} 0`, "pharos_quorum_margin 0")
+	}, []string{`PharosQuorumAtRisk`}},
 	{"all links are cut", func(c cluster) {
 		c.cutOff("a")
 		c.cutOff("b")

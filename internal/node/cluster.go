@@ -29,9 +29,18 @@ func (n *Node) ClusterStatus(ctx context.Context) (api.ClusterStatus, error) {
 	}
 	return api.ClusterStatus{
 		Name: d.Cluster, Node: d.Node, Now: d.Now, QuorumText: d.Quorum,
-		Quorum: summary.NewQuorum(d.Sites), VotingSites: votingSites(d), Members: n.members(d),
+		Quorum: n.quorum(d), VotingSites: votingSites(d), Members: n.members(d),
 		Parked: parked, Entries: entries, Blocks: d.Blocks, Revoked: revoked,
 	}, nil
+}
+
+// quorum returns the quorum, with the margin that also holds for the other sites.
+func (n *Node) quorum(d policy.Status) summary.Quorum {
+	var reports []summary.NodeReport
+	for node, r := range n.reports.all() {
+		reports = append(reports, summary.NodeReport{Node: node, Unreachable: r.Unreachable})
+	}
+	return summary.ClusterQuorum(d, reports)
 }
 
 // members returns the status of each configured node, with its address and keys.

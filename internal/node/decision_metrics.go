@@ -66,7 +66,7 @@ func (n *Node) statusMetrics(ctx context.Context, out scrape) error {
 	alarmMetrics(out, status.Summary)
 	siteMetrics(out, status.Decision)
 	orderMetrics(out, status.Decision)
-	clusterMetrics(out, status.Decision)
+	clusterMetrics(out, status.Decision, status.Summary.Quorum)
 	planMetrics(out, n.planOverviews(status.Decision), runs, status.Decision.Now)
 	return nil
 }
@@ -126,11 +126,10 @@ var (
 )
 
 // clusterMetrics sends the metrics about the other nodes.
-func clusterMetrics(out scrape, d policy.Status) {
+func clusterMetrics(out scrape, d policy.Status, quorum summary.Quorum) {
 	if len(d.Members) < 2 {
 		return
 	}
-	quorum := summary.NewQuorum(d.Sites)
 	out.gauge(descMargin, float64(quorum.Margin))
 	out.gauge(descVotingSites, float64(quorum.Of))
 	for _, n := range d.Members {

@@ -29,6 +29,8 @@ type report struct {
 	Alarms    []policy.AlarmStatus       `json:"alarms,omitempty"`
 	Conflicts []policy.ConflictStatus    `json:"conflicts,omitempty"`
 	Parts     map[string]json.RawMessage `json:"parts,omitempty"` // sections by the name of the part
+
+	Unreachable map[policy.SiteID]time.Time `json:"unreachable,omitempty"` // see summary.NodeReport
 }
 
 // reports holds the newest report of each other node.
@@ -82,6 +84,7 @@ func (n *Node) sendReports(ctx context.Context) error {
 func (n *Node) report(ctx context.Context) report {
 	conflicts, _ := queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.ConflictStatus { return s.Conflicts() }) // none while the node stops
 	r := report{Conflicts: conflicts, Format: 1, Version: n.opt.Version.Version, Alarms: n.ownAlarms(), Parts: map[string]json.RawMessage{}}
+	r.Unreachable, _ = queryState(ctx, n.loop, (*decide.State).UnreachableSites) // likewise
 	for _, p := range n.parts {
 		if p.report == nil {
 			continue

@@ -150,7 +150,7 @@ func (n *Node) summarize(ctx context.Context) (api.Status, error) {
 	plan.MarkBlocked(decision.Services, runs)
 	reports := []summary.NodeReport{own}
 	for node, r := range n.reports.all() {
-		report := summary.NodeReport{Node: node, Version: r.Version}
+		report := summary.NodeReport{Node: node, Version: r.Version, Unreachable: r.Unreachable}
 		if slices.ContainsFunc(decision.Members, func(m policy.MemberStatus) bool { return m.Node == node && m.Reachable }) {
 			report.Faults = r.Alarms // those of an unreachable node are unknown
 		}

@@ -138,9 +138,11 @@ type Quorum struct {
 	Need   int `json:"need"`
 	Of     int `json:"of"`
 	Margin int `json:"margin"` // sites that may fail before quorum is lost; negative without quorum
+	// Cuts has the missing contacts of other sites, which lower the margin.
+	Cuts []SiteCut `json:"cuts,omitzero"`
 }
 
-// NewQuorum counts the voting sites.
+// NewQuorum counts the voting sites that this node reaches.
 func NewQuorum(sites []policy.SiteStatus) Quorum {
 	var q Quorum
 	for _, s := range sites {
@@ -325,6 +327,8 @@ type NodeReport struct {
 	Node    policy.NodeID        `json:"node"`
 	Version string               `json:"version"`
 	Faults  []policy.AlarmStatus `json:"faults,omitempty"`
+	// Unreachable has the voting sites that another node does not reach, each with the time of its last vote.
+	Unreachable map[policy.SiteID]time.Time `json:"unreachable,omitzero"`
 	// FailingOver has the databases whose automatic failover is under way.
 	FailingOver []string `json:"failing_over,omitempty"`
 	// Databases combines the findings of all nodes. Only the report of this node has it, like the fields below.

@@ -3,6 +3,7 @@ package summary
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -569,7 +570,7 @@ func TestHealthyServicesStay(t *testing.T) {
 func TestIsolatedSiteIsNoQuorum(t *testing.T) {
 	st := threeSites(1)
 	st.Sites[0].Isolated = true
-	if q := New(st, nil).Quorum; q != (Quorum{Have: 2, Need: 2, Of: 3}) {
+	if q := New(st, nil).Quorum; !reflect.DeepEqual(q, Quorum{Have: 2, Need: 2, Of: 3}) {
 		t.Errorf("found %+v, expected 2 of 3 sites", q)
 	}
 }

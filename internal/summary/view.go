@@ -30,7 +30,7 @@ type view struct {
 }
 
 func newView(st policy.Status, reports []NodeReport) *view {
-	v := &view{Status: st, quorum: NewQuorum(st.Sites), allFail: st.Isolated != ""}
+	v := &view{Status: st, quorum: ClusterQuorum(st, reports), allFail: st.Isolated != ""}
 	for _, r := range reports {
 		v.failingOver = append(v.failingOver, r.FailingOver...)
 		for _, f := range r.Faults {

@@ -173,6 +173,21 @@ func (h *health) votingContacts() []siteContact {
 	return list
 }
 
+// noticeGrace is the time in which all nodes notice that the votes of a site have expired.
+const noticeGrace = 5 * time.Second
+
+// UnreachableSites returns the voting sites that this node does not reach, each with the time of
+// its last vote. It omits sites whose failure other nodes may not have noticed yet.
+func (h *health) UnreachableSites(now time.Time) map[policy.SiteID]time.Time {
+	list := map[policy.SiteID]time.Time{}
+	for _, c := range h.votingContacts() {
+		if !c.unreachableSince.IsZero() && now.Sub(c.unreachableSince) >= h.VoteTTL()+noticeGrace {
+			list[h.ix.sites[c.site].ID] = c.unreachableSince
+		}
+	}
+	return list
+}
+
 // quorumText describes the state of the quorum, or returns "" if all voting sites are reachable.
 func (s *State) quorumText(now time.Time) string {
 	unreachable, since := 0, time.Time{}
