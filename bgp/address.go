@@ -62,6 +62,17 @@ func newAddresses(file string, log *slog.Logger) *addresses {
 	return a
 }
 
+// RemoveAddresses removes the VIPs that a crashed speaker has left on the host, by its
+// Config.AddressFile. It returns those that it can't remove.
+func RemoveAddresses(file string, log *slog.Logger) []netip.Addr {
+	a := newAddresses(file, log)
+	if len(a.own) == 0 {
+		return nil
+	}
+	a.keep(nil)
+	return slices.SortedFunc(maps.Keys(a.own), netip.Addr.Compare)
+}
+
 func bootID() string {
 	text, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return string(bytes.TrimSpace(text))

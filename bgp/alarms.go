@@ -17,6 +17,18 @@ type Sites struct {
 	Routers map[netip.Addr][]policy.SiteID // the sites whose nodes are neighbors of a router
 }
 
+// LeftoverAlarm returns the alarm of a VIP that RemoveAddresses could not remove.
+func LeftoverAlarm(vip netip.Addr) policy.AlarmStatus {
+	return policy.AlarmStatus{
+		Code: policy.AlarmVIPNotAnnounced, Severity: policy.Warning, Cause: "vip/" + vip.String(),
+		Fault: policy.Fault{
+			Title:  "the VIP " + vip.String() + " is no longer announced, but still on this host",
+			Effect: "programs on this host can't reach it at other nodes",
+		},
+		Remedy: fmt.Sprintf("run as root on that host: ip address del %s/%d dev %s", vip, vip.BitLen(), device),
+	}
+}
+
 // Alarms returns the alarms of sessions and VIPs. reasons has the cause of the low preference of
 // each VIP; a low preference without a cause is intended.
 func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time) []policy.AlarmStatus {

@@ -3,11 +3,14 @@ package bgp
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
@@ -118,4 +121,20 @@ bgp:
 
 	firewall(b, "delete table inet vip")
 	n.answers(client, portalB)
+}
+
+// TestVIPsLeaveWithTheRole restarts a killed node without the role bgp.
+func TestVIPsLeaveWithTheRole(t *testing.T) {
+	tier.System(t)
+	_, _, a, _ := startPortal(t)
+	a.node.Kill()
+	config, err := os.ReadFile(filepath.Join(a.dir, "pharos.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	testkit.WriteFiles(t, a.dir, map[string]string{"pharos.yaml": strings.Replace(string(config), "[dns, probe, bgp]", "[dns, probe]", 1)})
+	a.node.Start()
+	if out, err := a.Run(t.Context(), "ip", "address", "show", "lo"); err != nil || strings.Contains(out, "203.0.113.") {
+		t.Errorf("expected no VIP on the host: %v\n%s", err, out)
+	}
 }

@@ -59,6 +59,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		},
 	}
 	if b.settings.BGP == nil || b.settings.Observe {
+		p.alarms = n.removeLeftoverVIPs(b.settings)
 		return p, nil
 	}
 	speaker, missing := speakerConfig(b.settings)
@@ -96,10 +97,27 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 	return p, nil
 }
 
+// vipFile returns the file with the VIPs that the node has added to its host.
+func vipFile(s *config.Settings) string { return filepath.Join(s.DataDir, "vips") }
+
+// removeLeftoverVIPs removes the VIPs of a node that crashed before it lost the role bgp. The
+// returned function has an alarm for each VIP that is still on the host.
+func (n *Node) removeLeftoverVIPs(s *config.Settings) func() []policy.AlarmStatus {
+	left := bgp.RemoveAddresses(vipFile(s), n.log)
+	return func() (list []policy.AlarmStatus) {
+		for _, vip := range left {
+			if onHost(vip) {
+				list = append(list, bgp.LeftoverAlarm(vip))
+			}
+		}
+		return list
+	}
+}
+
 // speakerConfig reads the passwords of the peers. It leaves out peers whose password can't be read, and returns an error
 // for each.
 func speakerConfig(s *config.Settings) (c bgp.Config, missing error) {
-	c = bgp.Config{ASN: s.BGP.ASN, Address: s.Node.Address, Listen: s.Node.Listen, AddressFile: filepath.Join(s.DataDir, "vips")}
+	c = bgp.Config{ASN: s.BGP.ASN, Address: s.Node.Address, Listen: s.Node.Listen, AddressFile: vipFile(s)}
 	for _, p := range s.BGP.Peers {
 		if err := p.ReadPassword(); err != nil {
 			missing = errors.Join(missing, policy.Problems{s.FileProblem(p.PasswordKey, err)})
