@@ -92,6 +92,12 @@ func formerPaths(configured string) []string {
 	if err != nil {
 		return nil // inspect reports a path that can't be used
 	}
+	paths := pathsBeside(path, formerInfix)
+	return paths[:min(len(paths), maxFormer)]
+}
+
+// pathsBeside returns the entries beside a path whose names continue its name with a text.
+func pathsBeside(path, text string) []string {
 	folder, err := safepath.Open(filepath.Dir(path), os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil
@@ -101,11 +107,11 @@ func formerPaths(configured string) []string {
 	slices.Sort(names)
 	var paths []string
 	for _, name := range names {
-		if strings.HasPrefix(name, filepath.Base(path)+formerInfix) {
+		if strings.HasPrefix(name, filepath.Base(path)+text) {
 			paths = append(paths, filepath.Join(filepath.Dir(path), name))
 		}
 	}
-	return paths[:min(len(paths), maxFormer)]
+	return paths
 }
 
 // sizeOf returns the size of the files in a tree, or nil if a part can't be read.

@@ -98,7 +98,7 @@ func (p *place) vacate() error {
 		return err
 	}
 	if occupied {
-		name, err := unusedName(j.Path + formerInfix + j.Run)
+		name, err := unusedName(j.Path + formerInfix + j.Run + j.Secret)
 		if err != nil {
 			return err
 		}

@@ -1,12 +1,14 @@
 package restorer
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/replication"
@@ -34,6 +36,8 @@ type journal struct {
 	// Vacated is stored between the renames. Without it, missing prepared data was deleted and not installed.
 	Vacated bool      `json:"vacated,omitempty"`
 	Swapped time.Time `json:"swapped,omitzero"` // stored with Vacated
+	// Secret ends the names of prepared and former files. It is "" for a database, which only its server can read.
+	Secret string `json:"secret,omitzero"`
 
 	// The other fields are zero unless the dataset is a machine.
 	Machine    *machineJournal `json:"machine,omitempty"`
@@ -43,7 +47,11 @@ type journal struct {
 }
 
 // prepared returns the path of the prepared data.
-func (j journal) prepared() string { return j.Path + preparedInfix + j.Run }
+func (j journal) prepared() string { return j.Path + preparedInfix + j.Run + j.Secret }
+
+// newSecret returns a journal.Secret. A web server may serve the folder above a place, without the
+// rules that it has for the place. Its clients could guess the name of a run.
+func newSecret() string { return "." + strings.ToLower(rand.Text()[:16]) }
 
 // isFor reports whether the journal describes the desired task.
 func (j journal) isFor(want desired) bool {

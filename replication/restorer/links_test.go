@@ -2,6 +2,7 @@ package restorer
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -37,5 +38,25 @@ func TestLinkThatAppearsAfterThePreparationIsRefused(t *testing.T) {
 		if s := r.Status()[0].Task; !strings.Contains(s.Error, "refused the link "+r.dir+"/app") || r.data() != before {
 			r.t.Errorf("found %+v and the data %s, expected a refused link", s, r.data())
 		}
+	})
+}
+
+// A web server may serve the folder above a place.
+func TestNamesBesideAPlaceCannotBeGuessed(t *testing.T) {
+	withRig(t, func(r *rig) {
+		expect := func(pattern string) {
+			t.Helper()
+			if !regexp.MustCompile("^" + pattern + "$").MatchString(r.data()) {
+				t.Errorf("found %q, expected %q", r.data(), pattern)
+			}
+		}
+		r.secrets = true
+		r.write("data.restore-a.lost", "of a lost journal")
+		r.start()
+		r.set(task("a", false))
+		expect(`data=old data\.restore-a\.\w{16}=new`)
+		r.start()
+		r.set(task("a", true))
+		expect(`data=new data\.before-a\.\w{16}=old`)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -187,8 +188,16 @@ func (p *place) begin(want desired) error {
 		return err
 	}
 	j := journal{Run: want.task.Run, Choice: want.task.Choice, Configured: want.at.Path, Path: path, Phase: Preparing}
-	if err := safepath.RemoveAll(j.prepared()); err != nil { // its journal is lost, so its content is not known
-		return err
+	for _, left := range pathsBeside(path, preparedInfix+j.Run) { // its journal is lost, so its content is not known
+		if rest := strings.TrimPrefix(left, j.prepared()); rest != "" && rest[0] != '.' {
+			continue // of another run
+		}
+		if err := safepath.RemoveAll(left); err != nil {
+			return err
+		}
+	}
+	if want.dataset.DatabaseName() == "" {
+		j.Secret = p.r.secret()
 	}
 	return p.save(j)
 }

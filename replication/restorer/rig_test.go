@@ -30,6 +30,7 @@ type rig struct {
 	running bool     // the service
 	failing sync.Map // true for "prepare", "stop" or "start". A retry reads it after a timer, which synchronizes nothing
 	slow    bool     // the preparation does not end
+	secrets bool     // the names beside the place have their secret
 	events  []string // operations, without those on the journal
 	left    int      // operations until the node crashes; negative: it does not
 }
@@ -112,6 +113,12 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 			})
 		},
 		sync: func(path string) error { return do("sync "+path, func() error { return nil }) },
+		secret: func() string {
+			if r.secrets {
+				return newSecret()
+			}
+			return ""
+		},
 	}
 }
 

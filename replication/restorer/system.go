@@ -24,11 +24,12 @@ type system struct {
 	run      func(ctx context.Context, argv []string) (output string, err error)
 	rename   func(from, to string) error
 	sync     func(path string) error
+	secret   func() string
 }
 
 func realSystem() system {
 	run := func(ctx context.Context, argv []string) (string, error) { return bounded.Program{Argv: argv}.Run(ctx) }
-	return system{replication.Dataset.Prepare, replication.Dataset.Try, exec.LookPath, replication.Dataset.InspectDestination, run, safepath.Rename, syncPath}
+	return system{replication.Dataset.Prepare, replication.Dataset.Try, exec.LookPath, replication.Dataset.InspectDestination, run, safepath.Rename, syncPath, newSecret}
 }
 
 func syncPath(path string) error {
