@@ -248,6 +248,9 @@ func (s storedPoints) readBase(ctx context.Context, base backup.Point, p *meter.
 // Damage of the recovery points that the last verification has named.
 func (m pointMethod) state(ctx context.Context, stored storedPoints) (State, error) {
 	s, err := m.storedState(ctx, stored)
+	if m.asOf.IsZero() { // an earlier view lacks the later recovery points
+		s.PointState = m.withLosses(ctx, stored, s.PointState)
+	}
 	s.Damage.mark(stored.list)
 	return s.withTrimmed(stored.list).withGaps(s.Damage.gaps()...), err
 }

@@ -26,7 +26,7 @@ func (m pointMethod) list(ctx context.Context, r RestoreRequest, depth int, foun
 		return err
 	}
 	defer stored.Close()
-	point, err := m.choose(stored, r)
+	point, err := m.chooseUnlessLost(ctx, stored, r)
 	if err != nil {
 		return err
 	}

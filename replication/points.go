@@ -178,8 +178,10 @@ func (r *pointRun) store(ctx context.Context, from backup.Source) (backup.Point,
 	}
 	point, err := r.points.Backup(ctx, from, r.full, r.progress)
 	if err == nil {
+		m, _ := r.job.dataset.method().points() // each dataset of a pointRun has them
 		r.job.report(func(s *State) {
 			s.Stored, s.Suspect = point.Serial, point.Suspect
+			s.Catalog = slices.Concat([]time.Time{m.timeOf(point).UTC()}, s.Catalog[:min(len(s.Catalog), longestCatalog-1)])
 			if s.Restored.Equal(r.restored) {
 				s.Restored = time.Time{}
 			}
@@ -334,13 +336,9 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Pro
 		return Restored{}, err
 	}
 	defer stored.Close()
-	state, _ := m.state(ctx, stored) // without it, the restore still finds the damage of its own data
-	point, err := m.choose(stored, r)
+	point, err := m.chooseUnlessLost(ctx, stored, r)
 	if err != nil {
 		return Restored{}, err
-	}
-	if lost := state.lostAfter(stored.list, point, r.At); lost != "" {
-		return Restored{}, lostError(lost, point)
 	}
 	files, err := stored.Restore(ctx, point, backup.RestoreOptions{To: r.To, Prefix: m.relative(r.Prefix), Overwrite: r.Overwrite}, p)
 	if errors.Is(err, backup.ErrDevice) || errors.Is(err, backup.ErrNoEntry) || errors.Is(err, backup.ErrUnfit) {
@@ -350,6 +348,19 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Pro
 		return Restored{}, &IncompleteError{err}
 	}
 	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Overlap, point.Machine}}, nil
+}
+
+// chooseUnlessLost is choose, but fails if the request would have selected a lost recovery point.
+func (m pointMethod) chooseUnlessLost(ctx context.Context, stored storedPoints, r RestoreRequest) (backup.Point, error) {
+	state, _ := m.state(ctx, stored) // without it, a restore still finds the damage of its own data
+	point, err := m.choose(stored, r)
+	if err != nil {
+		return point, err
+	}
+	if lost := state.lostAfter(stored.list, point, r.At); lost != "" {
+		return backup.Point{}, lostError(lost, point)
+	}
+	return point, nil
 }
 
 // choose returns the recovery point for a request, and passes it to r.Selected.

@@ -131,6 +131,34 @@ func (s PointState) lostAfter(points []backup.Point, selected backup.Point, at t
 	return ""
 }
 
+// withLosses returns a state with the losses that no run has noticed yet. The recovery points were listed before the
+// state was read.
+func (m pointMethod) withLosses(ctx context.Context, stored storedPoints, s PointState) PointState {
+	missing := func(points []backup.Point) []backup.Point {
+		known := func(p backup.Point) bool { return s.Damage.of(p.Time) == lostCause }
+		return slices.DeleteFunc(m.Points.Retention.Missing(points, s.Catalog, time.Now()), known)
+	}
+	lacksLatest := func(points []backup.Point) bool {
+		return s.Stored > 0 && !slices.ContainsFunc(points, func(p backup.Point) bool { return p.Serial >= s.Stored })
+	}
+	complete := !lacksLatest(stored.list) && len(missing(stored.list)) == 0
+	if complete || s.Lost {
+		return s
+	}
+	// A backup may have ended after the listing, so only a later listing proves a loss.
+	again, err := m.open(ctx, stored.target.Name, nil)
+	if err != nil {
+		return s // a damaged list has its own warning
+	}
+	defer again.Close()
+	damage := *cmp.Or(s.Damage, &Damage{})
+	for _, p := range missing(again.list) {
+		damage.Points = append(slices.Clip(damage.Points), DamagedPoint{Time: p.Time, Shown: p.ShownTime(), Cause: lostCause})
+	}
+	s.Lost, s.Damage = lacksLatest(again.list), &damage
+	return s
+}
+
 // lostError offers the selected recovery point in place of a result of lostAfter.
 func lostError(lost string, selected backup.Point) error {
 	return fmt.Errorf("%s: restore to %s", lost, backup.FormatTime(selected.ShownTime()))

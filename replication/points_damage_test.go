@@ -108,3 +108,37 @@ func TestTimeInTheFutureIsAnError(t *testing.T) {
 		t.Errorf("found %v, expected the present time and the zone", err)
 	}
 }
+
+// No run notices the loss here, because the node has stopped.
+func TestUnnoticedLossIsNamed(t *testing.T) {
+	b := newGuardBench(t, func(d *Dataset) { d.Points.Retention.Last = 10 })
+	folder, before := filepath.Join(b.dataset.Targets[0].Dir, "vms"), t.TempDir()
+	if err := os.CopyFS(before, os.DirFS(folder)); err != nil {
+		t.Fatal(err)
+	}
+	b.order(Orders{})
+	b.stop()
+	b.stop = func() {}
+	between := time.Now().Add(time.Second)
+	objects, _ := filepath.Glob(folder + "/[pqx]*")
+	for _, path := range objects {
+		if _, err := os.Stat(filepath.Join(before, filepath.Base(path))); err != nil {
+			_ = os.Remove(path) // the test fails if the recovery point stays
+		}
+	}
+	d := b.owner.config().Datasets[0]
+	if found, err := d.Restorable(t.Context(), "", nil); err != nil || len(found.Points) != 1 || len(found.Lost) != 1 {
+		t.Errorf("found %d recovery points, the losses %v and %v, expected one of each", len(found.Points), found.Lost, err)
+	}
+	if found, err := Choose(t.Context(), []Dataset{d}, time.Time{}); err != nil || !found[0].Behind {
+		t.Errorf("found %+v and %v, expected a state that is behind", found, err)
+	}
+	for _, at := range []time.Time{{}, between} {
+		_, restored := d.Restore(t.Context(), RestoreRequest{To: t.TempDir(), At: at}, &meter.Progress{})
+		for _, err := range []error{restored, d.List(t.Context(), RestoreRequest{At: at}, 0, func(backup.Entry) {})} {
+			if err == nil || !strings.Contains(err.Error(), "is lost: restore to") {
+				t.Errorf("at %v: found %v, expected the loss", at, err)
+			}
+		}
+	}
+}
