@@ -75,10 +75,12 @@ func TestOldDataFails(t *testing.T) {
 
 func TestLostLatestStateFails(t *testing.T) {
 	x := &execution{plan: &daily, run: newRecord(&daily, Request{}, time.Now())}
-	choice := replication.Choice{Behind: true, Warning: "the log has a gap"}
-	x.restores = []*restore{{dataset: replication.Dataset{Name: "web-1"}, choice: choice, guest: &guest{}}}
-	if diff := cmp.Diff([]string{"web-1: the log has a gap"}, x.obstacles()); diff != "" {
-		t.Error(diff)
+	for _, choice := range []replication.Choice{{Behind: true}, {Doubtful: true}} {
+		choice.Warning = "the log has a gap"
+		x.restores = []*restore{{dataset: replication.Dataset{Name: "web-1"}, choice: choice, guest: &guest{}}}
+		if diff := cmp.Diff([]string{"web-1: the log has a gap"}, x.obstacles()); diff != "" {
+			t.Error(diff)
+		}
 	}
 }
 

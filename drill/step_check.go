@@ -115,7 +115,7 @@ func (d *Database) address(ctx context.Context) (netip.AddrPort, error) {
 func (x *execution) obstacles() (list []string) {
 	var used uint64
 	for _, r := range x.restores {
-		if r.choice.Behind { // a pass with an earlier state would hide that the latest is lost
+		if r.choice.Behind || r.choice.Doubtful { // a pass with an earlier state would hide that the latest is lost
 			list = append(list, r.dataset.Name+": "+r.choice.Warning)
 		}
 		if r.guest != nil {

@@ -34,6 +34,9 @@ type Choice struct {
 	Warning string `json:"warning,omitempty"`
 	// Behind reports that the store has a later state, which can't be restored or is not accepted. Warning says why.
 	Behind bool `json:"behind,omitzero"`
+	// Doubtful reports that a later state than the latest one was lost or may be hidden, although the chosen store has
+	// nothing better. Warning says why. A run can only take this state, but a drill must not pass with it.
+	Doubtful bool `json:"-"`
 
 	// The other fields are for Destination.Obstacles.
 	Size    int64  `json:"size_bytes,omitempty"`
@@ -123,8 +126,8 @@ func alignLogs(copies [][]pointCopy, choices []Choice) {
 			continue
 		}
 		aligned, err := newestChoice(copies[i], common)
-		if latest.Behind { // a state at a given time is never behind
-			aligned.Behind, aligned.Warning = true, latest.Warning
+		if latest.Behind || latest.Doubtful { // a state at a given time is neither
+			aligned.Behind, aligned.Doubtful, aligned.Warning = latest.Behind, latest.Doubtful, latest.Warning
 		}
 		switch {
 		case err == nil && latest.Until.Sub(common) > time.Minute:
@@ -266,22 +269,46 @@ func newestChoice(copies []pointCopy, at time.Time) (best Choice, err error) {
 	if at.IsZero() && restored.After(best.Until) {
 		best.Warning = joinReasons(best.Warning, "the restore of "+utcSecond(restored)+" has abandoned this state, and its data is not stored yet: name a time with --at")
 	}
-	better := func(p backup.Point) bool { return p.Damage == "" && p.Time.After(best.Until) && !p.Time.After(at) }
 	for i, stored := range copies {
-		if slices.ContainsFunc(stored.points, better) { // the refusal offers it in place of a lost or damaged one
-			best.Warning = joinReasons(best.Warning, refusals[i])
-		}
-		if stored.unlisted {
-			best.Warning = joinReasons(best.Warning, "the list of recovery points in "+stored.store+" is damaged, so a newer one may be missed")
-		}
-		if h := stored.hidden; h != nil {
-			best.Warning = joinReasons(best.Warning, fmt.Sprintf("%v, so a newer state may be missed: add --as-of %q", h, utcSecond(h.AsOf())))
+		if doubt := stored.doubt(best, at, refusals[i]); doubt != "" {
+			best.Warning = joinReasons(best.Warning, doubt)
+			best.Doubtful = at.IsZero() && best.AsOf.IsZero()
 		}
 	}
 	if unread := copies[0].unread; len(unread) > 0 {
 		best.Warning = joinReasons(best.Warning, "no recovery point can be read in "+words.And(unread)+", so a newer one may be missed")
 	}
 	return best, nil
+}
+
+// doubt returns the reasons why a copy may have had a better state for a time than the chosen one, or "". refusal is the
+// error of its own choice, or "".
+func (s pointCopy) doubt(best Choice, at time.Time, refusal string) (reasons string) {
+	better := func(p backup.Point) bool { return p.Time.After(best.Until) && (at.IsZero() || !p.Time.After(at)) }
+	intact := func(p backup.Point) bool { return better(p) && p.Damage == "" }
+	_, hasLog := s.method.(databaseMethod)
+	switch {
+	case refusal != "" && slices.ContainsFunc(s.points, intact): // it offers that point in place of a lost or damaged one
+		reasons = refusal
+	case s.store != best.Store && !hasLog: // the chosen store has named its own losses, and a log outlasts a base backup
+		reasons = s.state.lostAfter(s.points, backup.Point{Time: best.Until}, at)
+		if reasons == latestLost && !s.state.CompleteTo.After(best.Until) {
+			reasons = ""
+		}
+		if i := slices.IndexFunc(s.points, better); i >= 0 {
+			reasons = cmp.Or(reasons, s.points[i].DamageText())
+		}
+		if reasons != "" {
+			reasons = cmp.Or(refusal, "in "+s.store+", "+reasons)
+		}
+	}
+	if s.unlisted {
+		reasons = joinReasons(reasons, "the list of recovery points in "+s.store+" is damaged, so a newer one may be missed")
+	}
+	if h := s.hidden; h != nil {
+		reasons = joinReasons(reasons, fmt.Sprintf("%v, so a newer state may be missed: add --as-of %q", h, utcSecond(h.AsOf())))
+	}
+	return reasons
 }
 
 // beats reports whether a choice has a later state than another choice, or the same state with less risk or less log.
@@ -375,10 +402,11 @@ func (s pointCopy) chooseLog(m databaseMethod, at time.Time) (Choice, error) {
 	} else if c.WholeLog {
 		c.Until = all[covering].To
 		c.Behind = c.Until.Before(s.state.storedEnd().Time)
+		c.Doubtful = !s.state.LostLog().IsZero() // no base backup has ended the gap yet
 	}
 	if c.Behind && slices.ContainsFunc(s.points[:i], ofOtherServer) {
 		c.Warning = joinReasons(c.Warning, "the backups after "+utcSecond(c.Until)+" are of another server, which is not accepted")
-	} else if c.Behind {
+	} else if c.Behind || c.Doubtful {
 		c.Warning = joinReasons(c.Warning, "the log has a gap, so the changes after "+utcSecond(c.Until)+" can't be restored")
 	}
 	c.Log = s.logSize(i, c.Until)

@@ -37,6 +37,9 @@ func logIn(store string, complete, gap float64, bases ...float64) pointCopy {
 	if gap > 0 {
 		c.state.LogEnds = []dblog.Mark{{Time: hourOfChoice(gap)}}
 	}
+	if gap > 0 && bases[0] > gap {
+		c.state.Base = hourOfChoice(bases[0])
+	}
 	return c
 }
 
@@ -197,6 +200,7 @@ func TestOlderStateOfAnotherStoreNamesTheLoss(t *testing.T) {
 		{lost, 1, "b 01:00 01:00: in a, the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 06:00:00"},
 		{damaged, 1, "b 01:00 01:00: in a, the recovery point 2020-12-17 09:00:00 is damaged (a pack is missing): " +
 			"restore to 2020-12-17 06:00:00, or its other files with --to"},
+		{lost, 7, "b 07:00 07:00: in a, the recovery point 2020-12-17 09:00:00 is lost: restore to 2020-12-17 06:00:00"},
 		{lost, 9, "b 09:00 09:00"},
 		{damaged, 9, "b 09:00 09:00"},
 		{filesIn("a", 12), 1, "b 01:00 01:00"},
@@ -204,6 +208,33 @@ func TestOlderStateOfAnotherStoreNamesTheLoss(t *testing.T) {
 		found, err := newestChoice([]pointCopy{c.first, filesIn("b", c.other)}, hourOfChoice(9.5))
 		if err != nil || describeChoice(found) != c.want {
 			t.Errorf("found %q and %v, expected %q", describeChoice(found), err, c.want)
+		}
+	}
+}
+
+func TestDoubtfulLatestState(t *testing.T) {
+	lost, damaged, unlisted, hidden := filesIn("a", 6), filesIn("a", 9, 6), filesIn("a", 6), filesIn("a", 6)
+	lost.state.PointState = PointState{Lost: true, Stored: 2, Catalog: words.Each([]float64{9, 6}, hourOfChoice)}
+	damaged.points[0].Damage = "a pack is missing"
+	unlisted.unlisted, hidden.hidden = true, &Hidden{}
+	openGap, endedGap := logIn("a", 8, 8, 3), logIn("a", 20, 8, 12, 3)
+	for i, c := range []struct {
+		copies []pointCopy
+		want   string
+	}{
+		{[]pointCopy{lost, filesIn("b", 7)}, "in a, the recovery point 2020-12-17 09:00:00 is lost"},
+		{[]pointCopy{damaged, filesIn("b", 7)}, "in a, the recovery point 2020-12-17 09:00:00 is damaged"},
+		{[]pointCopy{unlisted}, "a newer one may be missed"},
+		{[]pointCopy{hidden}, "a newer state may be missed"},
+		{[]pointCopy{openGap}, "the changes after 2020-12-17 08:00:00 can't be restored"},
+		{[]pointCopy{lost, filesIn("b", 9)}, ""},
+		{[]pointCopy{damaged, filesIn("b", 10)}, ""},
+		{[]pointCopy{endedGap}, ""},
+		{[]pointCopy{openGap, logIn("b", 20, 0, 3)}, ""},
+	} {
+		found, err := newestChoice(c.copies, time.Time{})
+		if err != nil || found.Doubtful != (c.want != "") || !strings.Contains(found.Warning, c.want) {
+			t.Errorf("%d: found %+v and %v, expected the doubt %q", i, found, err, c.want)
 		}
 	}
 }

@@ -47,7 +47,8 @@ type Gap struct {
 }
 
 const (
-	lostCause = "it is lost"
+	lostCause  = "it is lost"
+	latestLost = "the latest recovery point is lost"
 	// The state is written every few seconds, so its lists have limits.
 	mostDamagedObjects, mostDamagedPoints, longestCatalog = 20, 500, 500
 )
@@ -126,7 +127,7 @@ func (s PointState) lostAfter(points []backup.Point, selected backup.Point, at t
 	}
 	// Stored alone proves nothing: a backup may have ended after the listing.
 	if at.IsZero() && s.Lost && s.Stored > selected.Serial {
-		return "the latest recovery point is lost"
+		return latestLost
 	}
 	return ""
 }
