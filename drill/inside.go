@@ -11,23 +11,26 @@ import (
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/drill/sandbox"
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 // The functions that run in the sandbox.
 const (
-	callReplay = "replay"
-	callServe  = "serve"
-	callQuery  = "query"
-	callHealth = "health"
+	callInspect = "inspect"
+	callReplay  = "replay"
+	callServe   = "serve"
+	callQuery   = "query"
+	callHealth  = "health"
 )
 
 // Inside does the work of a process of a sandbox, and then exits. In all other processes it returns
 // at once. A program that executes drills must call it first.
 func Inside() {
 	sandbox.Main(map[string]sandbox.Handler{
-		callReplay: sandbox.Handle(replay), callServe: sandbox.Handle(serve), callQuery: sandbox.Handle(query), callHealth: sandbox.Handle(checkHealth),
+		callInspect: sandbox.Handle(inspect),
+		callReplay:  sandbox.Handle(replay), callServe: sandbox.Handle(serve), callQuery: sandbox.Handle(query), callHealth: sandbox.Handle(checkHealth),
 	})
 }
 
@@ -37,11 +40,19 @@ type server struct {
 	Address     netip.AddrPort
 	Name, Query string
 	Timeout     time.Duration
+	Version     string // of the base backup
+	Dump        bool   // the base backup is SQL
 }
 
 func (s server) engine() database.Engine {
 	all := database.Engines()
 	return all[slices.IndexFunc(all, func(e database.Engine) bool { return e.Name == s.Engine })]
+}
+
+// inspect reports whether the sandbox has the programs that the base backup needs.
+func inspect(_ context.Context, s server) (installed bool, _ error) {
+	obstacles := dblog.Inspect(s.engine(), s.Dir).Obstacles(s.Version, s.Dump)
+	return !slices.ContainsFunc(obstacles, words.Obstacle.Vital), nil
 }
 
 func replay(ctx context.Context, s server) (warnings []string, err error) {

@@ -43,7 +43,28 @@ func (x *execution) check(ctx context.Context) (string, error) {
 	}
 	var err error
 	x.box, err = sandbox.Start(ctx, x.sandboxConfig())
+	if err == nil {
+		err = x.checkServers(ctx)
+	}
 	return fmt.Sprintf("no obstacles; the sandbox runs on %s in %s", x.cfg.Node, Folder(x.run)), err
+}
+
+// checkServers returns an error if the sandbox lacks the programs of a database, which obstacles has found on the host.
+func (x *execution) checkServers(ctx context.Context) error {
+	for _, r := range x.restores {
+		if r.database == nil {
+			continue
+		}
+		var installed bool
+		if err := x.box.Call(ctx, callInspect, x.server(r), &installed); err != nil {
+			return err
+		}
+		if !installed {
+			return fmt.Errorf("%s: this host has %s, but in a folder that the sandbox does not show or can't read: move it below /usr or /opt",
+				r.dataset.Name, strings.TrimSpace(r.database.Engine.Title+" "+r.choice.Version))
+		}
+	}
+	return nil
 }
 
 func (x *execution) timedOut() error {

@@ -21,7 +21,10 @@ const startLog = ".start.log"
 
 func (x *execution) server(r *restore) server {
 	d := r.database
-	return server{Engine: d.Engine.Name, Dir: x.path(r.dataset.Name), Address: r.address, Name: d.Name, Query: x.plan.Queries[d.Name], Timeout: x.plan.Timeout}
+	return server{
+		Engine: d.Engine.Name, Dir: x.path(r.dataset.Name), Address: r.address, Name: d.Name, Query: x.plan.Queries[d.Name], Timeout: x.plan.Timeout,
+		Version: r.choice.Version, Dump: r.choice.Dump,
+	}
 }
 
 // start starts the databases. Then it starts the machines and the program at the same time, as a real run does.

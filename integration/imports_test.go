@@ -314,7 +314,7 @@ var drillMayUse = map[string]string{
 	"database":    "Engine Engines Login",
 	"machine": "URI Connect Hypervisor Inspect Host Place Stored NewExport Export Cable Transient PrepareTransient RemoveTransient " +
 		"Copy Pool Pools CopyDamaged CopyUnavailable State Running Crashed ErrUnknown AgentAnswers",
-	"dblog": "Replay ReplayOptions Serve Query",
+	"dblog": "Inspect Replay ReplayOptions Serve Query",
 }
 
 // TestDrillsCannotChangeProduction also checks the functions of drill.Cluster, and the methods of datasets and engines.

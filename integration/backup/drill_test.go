@@ -440,6 +440,26 @@ func TestDrillOfPostgreSQL(t *testing.T) {
 	})
 }
 
+// The sandbox has none of the host's files below /tmp.
+func TestDrillNamesAServerOutsideOfItsSandbox(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	source, programs := createMariaDB(t), t.TempDir()
+	source.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
+	for _, folder := range []string{"/usr/bin", "/usr/sbin"} {
+		all, _ := filepath.Glob(folder + "/*")
+		for _, path := range all {
+			_ = os.Symlink(path, filepath.Join(programs, filepath.Base(path))) // some are in both folders
+		}
+	}
+	t.Setenv("PATH", programs)
+	d := newDrilled(t, "root", "DSN", source.dsn("pharos_backup:change-me"), "NEEDS", "needs: {databases: [stock]}",
+		"DATASET", "stock: {from: {database: stock}, to: vault, incremental: 1d}", "DATABASES",
+		`databases: {stock: {engine: mariadb, members: [{site: city, dsn_file: stock.dsn, admin_dsn_file: stock.dsn, backup_dsn_file: stock.dsn},
+  {site: remote, address: "127.0.84.20:3306"}]}}`)
+	d.awaitLog(source.moment())
+	d.expect(1, "drill rebuild", "in a folder that the sandbox does not show")
+}
+
 func TestDrillOfMariaDB(t *testing.T) {
 	tier.Soak(t, 90*time.Second)
 	const owner = "mysql" // its base backups and those of root are files, and the others are dumps
