@@ -245,6 +245,8 @@ type note struct {
 	Single   bool     `json:"single,omitempty"`  // the source is one file or block device
 	// Overlap is the reason why a folder that a copy writes was not read between two complete runs; empty if it was.
 	Overlap string `json:"overlap,omitempty"`
+	// CopiedTo is the time to which that copy was complete, if that is known and before the Time of the point; else zero.
+	CopiedTo time.Time `json:"copied_to,omitzero"`
 	// Dependencies are the first files outside of the source that its images need.
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
@@ -419,7 +421,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
 		p.ServerNeeds, p.Transactions = from.ServerNeeds, from.Transactions
-		p.Overlap = overlap
+		p.Overlap, p.CopiedTo = overlap, from.CopiedTo
 		p.Owners, p.Holes = files.needs.result()
 		if files.machine != nil {
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()

@@ -39,6 +39,8 @@ type Source struct {
 	Exclude exclude.Patterns
 	// Overlap returns Point.Overlap when all files are read. It may be nil.
 	Overlap func(context.Context) string
+	// CopiedTo is that of Point.
+	CopiedTo time.Time
 	// Log returns the values for Point, after Finish. It may be nil.
 	Log func() (endPosition string, _ LogNote)
 	// Finish is called when the data is stored: after an error, there is no recovery point. It may be nil.

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -213,7 +214,7 @@ func (r *restores) assessKept(ctx context.Context, status policy.Status) (a asse
 		}
 		cause := fmt.Sprintf("the recovery points of %s are made at %s, so they lack the files of other sites", d.Name, r.run.To)
 		if s, installed := mover.installedAt(d.Name, r.run.To); installed && source != r.run.To {
-			lost(r.run.From, s.Until)
+			lost(r.run.From, cmp.Or(s.CopiedTo, s.Until))
 			cause = fmt.Sprintf("%s keeps the files that %s has restored at %s", d.Name, mover.ID, r.run.To)
 		} else if mover.ID != "" && mover.To != r.run.To { // that run has not reached its step protect
 			lost([]policy.SiteID{mover.To}, mover.Promoting)
@@ -328,7 +329,7 @@ func (r *restores) warnings() (list []string) {
 
 // loss returns the changes that a restored state lacks. failed is the start of the outage, or zero.
 func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
-	l := policy.LossBetween(s.object(), s.Until, failed, r.stored(s).Goal)
+	l := policy.LossBetween(s.object(), cmp.Or(s.CopiedTo, s.Until), failed, r.stored(s).Goal)
 	if failed.IsZero() || r.run.earlier() { // the RPO is about the time before a failure
 		l = policy.Loss{Object: l.Object, Since: l.Since, Goal: l.Goal}
 	}

@@ -74,6 +74,15 @@ func TestRepair(t *testing.T) {
 		"promote ok: orders accepts writes at city-a. Former data: /a/orders.before-RUN, /a/uploads.before-RUN")
 }
 
+func TestLossIncludesTheLagOfACopy(t *testing.T) {
+	copied := time.Date(2020, 12, 17, 9, 0, 0, 0, time.UTC)
+	r := restores{execution: &execution{run: &Run{}, cluster: Cluster{Copies: func() []replication.Status { return nil }}}}
+	files := Restore{Choice: replication.Choice{Dataset: "uploads", Until: copied.Add(time.Hour), CopiedTo: copied}}
+	if found := r.loss(files, time.Time{}); !found.Since.Equal(copied) {
+		t.Errorf("found %+v, expected a loss since %s", found, copied)
+	}
+}
+
 func TestRestoreAsOf(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {

@@ -25,6 +25,8 @@ type Choice struct {
 	Serial uint64    `json:"serial,omitempty"`
 	// Until is the time to which the restored data is complete.
 	Until time.Time `json:"until,omitzero"`
+	// CopiedTo is that of backup.Point: the files are of that earlier time, unless it is zero.
+	CopiedTo time.Time `json:"copied_to,omitzero"`
 	// WholeLog also restores the transactions after Until that the store has. The end of a log is published only every few
 	// seconds, and by another clock than that of its commits.
 	WholeLog bool `json:"whole_log,omitempty"`
@@ -366,7 +368,7 @@ func (s pointCopy) choice(p backup.Point) Choice {
 		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
-		Single: p.Single, ServerNeeds: p.ServerNeeds,
+		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo,
 	}
 }
 

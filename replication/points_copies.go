@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -142,6 +143,37 @@ func (held heldCopies) inconsistency(ctx context.Context) string {
 		}
 	}
 	return ""
+}
+
+// copiedTo returns the earliest time to which one of the copies is complete. It is zero if none is known to be before began.
+func (r *pointRun) copiedTo(ctx context.Context, held heldCopies, began time.Time) (earliest time.Time) {
+	for _, c := range held {
+		if t := r.completeTo(ctx, c); !t.IsZero() && t.Before(cmp.Or(earliest, began)) {
+			earliest = t.UTC()
+		}
+	}
+	return earliest
+}
+
+// completeTo returns the time to which a copy is complete. It is zero if that is not known, or if no run writes there.
+func (r *pointRun) completeTo(ctx context.Context, c *heldCopy) time.Time {
+	if c.before.Target == "" {
+		return time.Time{}
+	}
+	d, err := r.job.cfg.Find(c.dataset)
+	if err == nil {
+		d, err = d.From(c.source)
+	}
+	target, unknown := d.Target(c.before.Target)
+	if err != nil || unknown != nil {
+		return time.Time{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, chooseGrace) // the record may be at a lost site, which must not delay a backup
+	defer cancel()
+	d.trust = r.job.dataset.trust
+	j := newJob(Config{}, d, target, slog.New(slog.DiscardHandler))
+	_ = j.readLease(ctx) // the state stays empty
+	return j.status().LastComplete()
 }
 
 func (held heldCopies) release() {

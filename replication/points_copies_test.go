@@ -133,6 +133,26 @@ func TestBackupOfAnInterruptedCopyIsInconsistent(t *testing.T) {
 	}
 }
 
+func TestBackupOfACopyHasTheTimeOfThatCopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	b := newBench(t)
+	b.put(t, 0, 1, "one")
+	r, stop := b.node(t, "a")
+	await(t, r, func(s Status) bool { return s.Condition == InSync })
+	want := only(t, r).CompleteTo
+	stop()
+	rig, _ := newPointRig(t)
+	rig.job.cfg.Datasets = b.cfg.Datasets
+	rig.dataset.Source.Dir = b.target.String()
+	rig.backUp(t)
+	found, err := Choose(t.Context(), []Dataset{rig.dataset}, time.Time{})
+	if err != nil || !found[0].CopiedTo.Equal(want) {
+		t.Errorf("found %+v and %v, expected files of %s", found, err, want)
+	}
+}
+
 // TestMarkerOfAFormerTargetIsIgnored backs up a store that has become the source since its last run was interrupted.
 func TestMarkerOfAFormerTargetIsIgnored(t *testing.T) {
 	b := newBench(t)
