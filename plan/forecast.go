@@ -31,6 +31,8 @@ type Forecast struct {
 	Preview policy.Preview `json:"preview"`
 	// Obstacles must be removed before the run can start.
 	Obstacles []words.Message `json:"obstacles"`
+	// Untried are the datasets whose programs stop and start the run would execute. A dry run only looks for those.
+	Untried []string `json:"untried,omitzero"`
 	// Outage is the time without writes in the last planned run, LastRun. Without such a run, it is the
 	// limit after which a run is rolled back. It is 0 if writes are not blocked.
 	Outage  time.Duration `json:"outage_ns"`
@@ -74,7 +76,7 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 	x := r.dryExecution(*plan, &run)
 	defer x.close()
 	f.Method, f.compared = x.method(), x.compared()
-	f.Estimate = run.estimate(x.lastDrill(ctx))
+	f.Estimate, f.Untried = run.estimate(x.lastDrill(ctx)), x.withPrograms()
 	for _, name := range run.Sequence {
 		step := x.step(name)
 		now := step.check(ctx)

@@ -183,9 +183,13 @@ func (g GroupForecast) Starts() bool {
 
 // Verdict returns a sentence about the plans that the command would move.
 func (g GroupForecast) Verdict() string {
+	var untried []string
+	for _, f := range g.Moving() {
+		untried = append(untried, f.Untried...)
+	}
 	switch moving := words.Count(len(g.Moving()), "plan"); {
 	case len(g.Obstacles()) == 0:
-		return fmt.Sprintf("No obstacles. The %s would move %s.", g.Verb(), moving)
+		return fmt.Sprintf("No obstacles. The %s would move %s.%s", g.Verb(), moving, words.Prefix(" ", untriedText(untried)))
 	case g.Starts():
 		return fmt.Sprintf("The %s would move %s, and leave out those with obstacles. Plans after these would wait.", g.Verb(), moving)
 	}

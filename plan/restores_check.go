@@ -327,6 +327,16 @@ func (r *restores) warnings() (list []string) {
 	return list
 }
 
+// withPrograms returns the restored datasets whose places have the program stop or start.
+func (x *execution) withPrograms() (names []string) {
+	for _, name := range x.run.restoredNames() {
+		if place, _ := x.plan.restorable(name).PlaceAt(string(x.run.To)); place.Stop != nil || place.Start != nil {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // loss returns the changes that a restored state lacks. failed is the start of the outage, or zero.
 func (r *restores) loss(s Restore, failed time.Time) policy.Loss {
 	l := policy.LossBetween(s.object(), cmp.Or(s.CopiedTo, s.Until), failed, r.stored(s).Goal)

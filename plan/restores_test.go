@@ -83,6 +83,16 @@ func TestLossIncludesTheLagOfACopy(t *testing.T) {
 	}
 }
 
+func TestDryRunNamesUntriedPrograms(t *testing.T) {
+	var verdict []string
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		time.Sleep(40 * time.Second)
+		f, _ := w.console().DryRun(ctx, Request{Plan: "p", Kind: Failover})
+		verdict = f.Verdict()
+	})
+	w.expect(t, verdict, "No obstacles.", "Not tested: whether stop and start of orders")
+}
+
 func TestRestoreAsOf(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {

@@ -78,10 +78,21 @@ func (f Forecast) Verdict() (sentences []string) {
 		}
 		sentences = append(sentences, text)
 	}
+	if len(f.Obstacles) == 0 && len(f.Untried) > 0 {
+		sentences = append(sentences, untriedText(f.Untried))
+	}
 	if f.Approvals > 0 {
 		sentences = append(sentences, fmt.Sprintf("The run starts only after %d operators have confirmed it.", f.Approvals))
 	}
 	return sentences
+}
+
+// untriedText names the limit of a dry run for the datasets in Forecast.Untried; "" if there are none.
+func untriedText(datasets []string) string {
+	if len(datasets) == 0 {
+		return ""
+	}
+	return "Not tested: whether stop and start of " + words.Some(datasets) + " work. They exist, but only a run executes them."
 }
 
 // Expectation describes the outage so far, or the outage that the run would cause. It is "" if
