@@ -30,7 +30,7 @@ func TestForcedCommand(t *testing.T) {
 		return string(text)
 	}
 	const echo = "#!/bin/sh\necho ran ${0##*/} \"$@\" $(cat)\n"
-	for name, text := range map[string]string{"rebuild-only": read("../../deploy/databases/rebuild-only"), "rebuild-mariadb": echo, "rebuild-postgresql": echo, "mariadb-backup": echo} {
+	for name, text := range map[string]string{"rebuild-only": read("../../deploy/databases/rebuild-only"), "rebuild-mariadb": echo, "rebuild-postgresql": echo} {
 		must(nil, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755))
 	}
 	lines := regexp.MustCompile(`(?m)^(restrict,command=".*") ssh-ed25519`).FindAllStringSubmatch(read("../../docs/plans.md"), -1)
@@ -62,7 +62,7 @@ func TestForcedCommand(t *testing.T) {
 		return out, err
 	}
 
-	const rebuild, backup = "rebuild-mariadb 10.2.0.20:3306", "mariadb-backup --backup --stream=mbstream"
+	const rebuild, backup = "rebuild-mariadb 10.2.0.20:3306", "rebuild-mariadb --stream"
 	testkit.Eventually(t, func() error { _, err := ssh("node", rebuild); return err })
 	for _, tc := range []struct{ key, request, want string }{
 		{"node", rebuild, "ran " + rebuild},
@@ -70,7 +70,7 @@ func TestForcedCommand(t *testing.T) {
 		{"node", "rebuild-mariadb --check 10.9.0.20:3306", "ran rebuild-mariadb --check 10.9.0.20:3306"},
 		{"postgres", "rebuild-postgresql --full 10.9.0.20:3306", "ran rebuild-postgresql --full 10.9.0.20:3306"},
 		{"host", backup, "ran " + backup},
-		{"host", "command -v mariadb-backup", dir + "/mariadb-backup"},
+		{"host", "rebuild-mariadb --check-stream", "ran rebuild-mariadb --check-stream"},
 		{"host", "rebuild-mariadb --size", "ran rebuild-mariadb --size"},
 	} {
 		if out, err := ssh(tc.key, tc.request); err != nil || out != tc.want {
@@ -85,7 +85,7 @@ func TestForcedCommand(t *testing.T) {
 			rebuild + " 10.1.0.20:3306", rebuild + "; " + attack, rebuild + "\n" + attack, rebuild + " $(" + attack + ")", "rebuild-mariadb `" + attack + "`",
 			"REBUILD_SETTINGS=/dev/stdin " + rebuild, "x[$(" + attack + ")]", "scp -t /tmp",
 		},
-		"host": {"", rebuild, backup + " --defaults-file=/dev/stdin", backup + "; " + attack, "mariadb-backup --copy-back"},
+		"host": {"", rebuild, backup + " --defaults-file=/dev/stdin", backup + "; " + attack, "mariadb-backup --backup --stream=mbstream"},
 	} {
 		for _, request := range requests {
 			if out, err := ssh(key, "--", request); err == nil || !strings.HasPrefix(out, "rebuild-only: found") {
