@@ -60,15 +60,6 @@ func (m *mariaDB) localStream(ctx context.Context, client *sql.DB) (string, erro
 	return stream, nil
 }
 
-// checkLinks returns an error if the data directory has a refused link, which mariadb-backup would follow.
-func checkLinks(ctx context.Context, client *sql.DB) error {
-	var folder string
-	if err := client.QueryRowContext(ctx, "SELECT @@datadir").Scan(&folder); err != nil {
-		return err
-	}
-	return safepath.CheckTree(ctx, folder)
-}
-
 // streamOfHeader returns the stream of a file that begins with these 13 bytes.
 func (m *mariaDB) streamOfHeader(header []byte, file string) string {
 	return m.streamName(binary.LittleEndian.Uint32(header[4:]), serverID(header), file)
@@ -84,22 +75,17 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLinks(ctx, client); err != nil {
-		return nil, err
-	}
 	if _, err := list(ctx, client, "SHOW ENGINE INNODB STATUS"); err != nil {
 		return nil, fmt.Errorf("mariadb-backup needs the privilege PROCESS: %w", err)
 	}
 	running, cancel := context.WithCancelCause(ctx)
-	cmd, err := m.command(running, "mariadb-backup", "--backup", "--stream=mbstream", "--target-dir="+os.TempDir())
+	out, in := io.Pipe()
+	whole, messages := bufio.NewReaderSize(out, 1<<20), &backupMessages{}
+	wait, err := m.startBackupProgram(running, client, lockGuard{in, messages, cancel}, messages)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
-	out, in := io.Pipe()
-	whole, messages := bufio.NewReaderSize(out, 1<<20), &backupMessages{}
-	cmd.Stdout, cmd.Stderr = lockGuard{in, messages, cancel}, messages
-	cmd.SysProcAttr = &syscall.SysProcAttr{AmbientCaps: readCapability()}
 	var copying supervise.WaitGroup
 	b := &BaseBackup{Reader: whole, Position: position(stream, 0), stop: func() {
 		cancel(nil)
@@ -107,7 +93,7 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 		copying.Wait()
 	}}
 	copying.Go(ctx, func() {
-		if err := cmd.Run(); err != nil {
+		if err := wait(); err != nil {
 			in.CloseWithError(fmt.Errorf("mariadb-backup has failed: %w: %s", cmp.Or(context.Cause(running), err), lastLines(string(messages.tail))))
 			return
 		}
@@ -117,6 +103,38 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 		return nil, errors.Join(err, b.Close())
 	}
 	return b, nil
+}
+
+// startBackupProgram starts mariadb-backup in its confinement. The caller must call wait.
+func (m *mariaDB) startBackupProgram(ctx context.Context, client *sql.DB, out, messages io.Writer) (wait func() error, err error) {
+	temporary, err := os.MkdirTemp("", "pharos-backup-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			_ = os.Remove(temporary) // it is empty
+		}
+	}()
+	cmd, err := m.command(ctx, "mariadb-backup", "--backup", "--stream=mbstream", "--target-dir="+temporary)
+	if err != nil {
+		return nil, err
+	}
+	cmd.Env = append(cmd.Env, "TMPDIR="+temporary)
+	cmd.Stdout, cmd.Stderr = out, messages
+	cmd.SysProcAttr = &syscall.SysProcAttr{AmbientCaps: readCapability()}
+	confined, err := m.confine(ctx, client, cmd.Path, temporary)
+	if err != nil {
+		return nil, err
+	}
+	defer confined.Close()
+	if err := confined.start(ctx, cmd); err != nil {
+		return nil, fmt.Errorf("mariadb-backup has failed: %w", err)
+	}
+	return func() error {
+		defer os.RemoveAll(temporary)
+		return cmd.Wait()
+	}, nil
 }
 
 // setEnd sets the position at which a copy of files ends. It can be in a later file than at the start.

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -61,5 +62,39 @@ func TestRebuildOfMariaDBFollowsNoLinksAsRoot(t *testing.T) {
 	m.run("ln", "-s", secret, "data/stock/stolen.frm")
 	if out, _ := rebuild(m.dir+"/data", "--stream"); strings.Contains(out, secretOfRoot) {
 		t.Error("the copy has the secret of root")
+	}
+}
+
+// The link appears after the node has checked the data directory. Links to the server's own files must still work.
+func TestMariaDBBackupFollowsNoLinkToOtherFiles(t *testing.T) {
+	tier.Soak(t, 20*time.Second)
+	m, programs := createMariaDB(t), t.TempDir()
+	_, secret := newSecretOfRoot(t)
+	m.run("mkdir", "near", "far")
+	m.sql(documented(t, "recovery.md", "grant of mariadb-backup") +
+		"CREATE TABLE stock.linked ENGINE MyISAM DATA DIRECTORY '" + m.dir + "/near' AS SELECT 'my own row' AS v;" +
+		"CREATE TABLE stock.distant DATA DIRECTORY '" + m.dir + "/far' AS SELECT 1")
+	b := newBackup(t)
+	b.stream(m, true)
+	read := func() (method, content string) {
+		base, err := b.server.StartBaseBackup(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer base.Close()
+		all, _ := io.ReadAll(base) // it may fail because of the link
+		return base.Method, string(all)
+	}
+	if method, content := read(); method != "mariadb-backup" || !strings.Contains(content, "my own row") || !strings.Contains(content, "distant.ibd") {
+		t.Errorf("found %s, expected a copy of files with all tables", method)
+	}
+	script := "#!/bin/sh\nln -s " + secret + " " + m.dir + "/data/stock/stolen.frm\nexec /usr/bin/mariadb-backup \"$@\"\n"
+	if err := os.WriteFile(programs+"/mariadb-backup", []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	_, content := read()
+	if _, err := os.Lstat(m.dir + "/data/stock/stolen.frm"); err != nil || strings.Contains(content, secretOfRoot) {
+		t.Errorf("found %v, expected the link, and a base backup without the secret of root", err)
 	}
 }
