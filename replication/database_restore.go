@@ -47,6 +47,8 @@ type RestoredDatabase struct {
 	LogEnd time.Time `json:"-"`
 	// Inexact is the reason why the restored data may differ from that of the server; empty if none is known.
 	Inexact string `json:"inexact,omitempty"`
+	// Unproven is that of dblog.Replayed.
+	Unproven string `json:"unproven,omitzero"`
 	// Replaced reports that later base backups were left out, because they are of another server.
 	Replaced bool `json:"server_replaced,omitempty"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
@@ -149,6 +151,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *meter.
 		return Restored{}, err
 	}
 	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
+	result.Unproven = done.Unproven
 	result.check(done, due, state)
 	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact, done.Inexact)
 	return Restored{Database: result}, nil

@@ -212,6 +212,7 @@ func (m databaseMethod) fetch(ctx context.Context, stored storedPoints, i int, c
 		result.warn("the end of the log is not verified, so a gap would not be noticed: check the latest data")
 	}
 	result.warn(words.Prefix("the data may be inexact: ", joinReasons(state.inexactBetween(base.Start(), latest(c.Until, result.LastCommit)), base.Inexact, done.Inexact)))
+	result.warn(done.Unproven)
 	if done.Unlogged {
 		result.warn("unlogged tables are empty")
 	}

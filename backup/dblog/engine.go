@@ -112,6 +112,8 @@ type Replayed struct {
 	Reached bool   // the log continues beyond Restore.At
 	// Inexact is the reason why the log may have been cut too early for Restore.At; empty if none is known.
 	Inexact string
+	// Unproven is a warning if only the times that sessions can set have ended the replay; mostly empty.
+	Unproven string
 	// LastCommit is the time of the last transaction that Fetch has found until Restore.At; zero if the log has none.
 	LastCommit time.Time
 	// Events is the number of scheduled events of MariaDB that the restore has disabled.

@@ -57,6 +57,22 @@ func TestEventScanner(t *testing.T) {
 	}
 }
 
+// All events of this log claim a time just after the end of the replay, so their order shows nothing.
+func TestEndInALateLogIsUnproven(t *testing.T) {
+	at, file := time.Unix(1e9, 0), binlogOf(0, "COMMIT")
+	for offset := len(binlogMagic); offset < len(file); offset += int(binary.LittleEndian.Uint32(file[offset+9:])) {
+		binary.LittleEndian.PutUint32(file[offset:], uint32(at.Unix()+1))
+	}
+	for late, warns := range map[time.Duration]bool{time.Second: false, 30 * time.Second: true, time.Hour: true} {
+		var done Replayed
+		bounds := span{To: uint64(len(file)), After: at.Add(-late).UnixMilli(), Before: at.Add(time.Minute).UnixMilli()}
+		(&replayEnd{at: at, done: &done}).scan(content{data: file, spans: []span{bounds}})
+		if !done.Reached || (done.Unproven != "") != warns {
+			t.Errorf("stored %s late: found %+v, expected a warning: %t", late, done, warns)
+		}
+	}
+}
+
 func TestRulesOfMariaDB(t *testing.T) {
 	now := time.Now()
 	for want, got := range map[string]string{

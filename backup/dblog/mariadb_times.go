@@ -89,6 +89,8 @@ func (c *serverClock) misdates(created, previous uint32) bool {
 const (
 	// narrowSpan is the age of a bound up to which a false time can't move the end of a replay noticeably.
 	narrowSpan = 3 * time.Second
+	// lateSpan is the age of a bound from which its log was stored late. A busy server can exceed narrowSpan.
+	lateSpan = 10 * time.Second
 	// usualDisorder is the time by which honest events can be out of order: each has the start of its statement.
 	usualDisorder = time.Minute
 )
@@ -97,7 +99,7 @@ const (
 type replayEnd struct {
 	at   time.Time // zero for all of the file
 	from uint64    // earlier events are in the base backup
-	done *Replayed // gets the times, Reached and Inexact
+	done *Replayed // gets the times, Reached, Inexact and Unproven
 
 	size    uint64 // of the data so far
 	header  []byte // of the next event, as far as it has arrived
@@ -164,6 +166,15 @@ func (s span) believed(claimed int64) time.Time {
 	return time.Unix(max(claimed, s.After/1000), 0).UTC()
 }
 
+// doubt returns a warning if an event of the span may have been written long before the time at which it ends a replay.
+func (s span) doubt(at time.Time) string {
+	recorded := s.Before != 0 // older pieces have no bounds, however soon they were stored
+	if !recorded || at.Sub(time.UnixMilli(s.After)) < lateSpan {
+		return ""
+	}
+	return "the log of that time was stored late, so a session that has set its timestamp ahead can have ended the replay early: check the latest data"
+}
+
 // note takes the next whole event.
 func (e *replayEnd) note(kind byte, written time.Time) {
 	early := e.at.IsZero() || written.Unix() < e.at.Unix()
@@ -185,6 +196,7 @@ func (e *replayEnd) note(kind byte, written time.Time) {
 	case !early && e.whole >= e.from:
 		e.done.Reached, e.done.LastCommit, e.ended = true, e.commitBefore, written
 		e.proven = e.at.Sub(time.UnixMilli(e.bounds.After)) < narrowSpan
+		e.done.Unproven = e.bounds.doubt(e.at)
 	case early && commits && written.After(e.done.LastCommit):
 		e.done.LastCommit = written
 	}

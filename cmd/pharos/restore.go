@@ -365,6 +365,9 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		if result.Log == replication.LogUnverified {
 			p.linef("It could not be verified that the log is complete: the store has no trusted record of its end. Check the latest data.")
 		}
+		if result.Unproven != "" {
+			p.linef("Warning: %s.", safe(result.Unproven))
+		}
 		if result.Unlogged {
 			p.linef("Unlogged tables are restored empty. To list them: SELECT oid::regclass FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'")
 		}
