@@ -197,6 +197,29 @@ func TestBaseBackupIsNotComparedAcrossAChangeOfMethod(t *testing.T) {
 	}
 }
 
+func TestLossBeforeAChangeOfMethodIsSuspect(t *testing.T) {
+	r := newBench(t).open()
+	for i, tc := range []struct {
+		method  string
+		tables  int64
+		suspect bool
+	}{
+		{"mariadb-backup", 1 << 30, false},
+		{"a dump", 1 << 29, true},
+		{"a dump", 1, true},
+		{"a dump", 1 << 30, false}, // repaired
+		{"mariadb-backup", 0, false},
+		{"a dump", 4 << 20, false},
+		{"mariadb-backup", 1 << 20, false}, // too small for its statistics
+	} {
+		from := Output("base.tar", io.NopCloser(bytes.NewReader(random(uint64(i), 1000))), "", nil)
+		from.Method, from.Tables, from.MaxChange = tc.method, tc.tables, new(0.2)
+		if p, err := r.Backup(t.Context(), from, false, &counts{}); err != nil || (p.Suspect != nil) != tc.suspect {
+			t.Errorf("%d: %+v: found the change %+v, %v", i, tc, p.Suspect, err)
+		}
+	}
+}
+
 func TestRetentionOfSuspectAndMisdatedPoints(t *testing.T) {
 	const good, suspect = false, true
 	type made struct {

@@ -262,6 +262,8 @@ type note struct {
 	Server string `json:"server,omitempty"`
 	// Transactions is the number of transactions in the history of that server.
 	Transactions uint64 `json:"transactions,omitempty"`
+	// Tables is the size of the rows by the statistics of that server, which no Method changes; 0 if it is not known.
+	Tables int64 `json:"table_bytes,omitzero"`
 	// Owners are the first owners of the files, as user:group in numbers.
 	Owners []string `json:"owners,omitempty"`
 	// Holes is the part of the size of large files that used no space at the source.
@@ -420,7 +422,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		m.Pins = []string{identity} // kopia's own program deletes others by its rules
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
-		p.ServerNeeds, p.Transactions = from.ServerNeeds, from.Transactions
+		p.ServerNeeds, p.Transactions, p.Tables = from.ServerNeeds, from.Transactions, from.Tables
 		p.Overlap, p.CopiedTo = overlap, from.CopiedTo
 		p.Owners, p.Holes = files.needs.result()
 		if files.machine != nil {

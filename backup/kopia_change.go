@@ -92,11 +92,16 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	} else if err := c.trees(ctx, good, *p); err != nil {
 		return fmt.Errorf("compare with the %s: %w", good.name(), err)
 	}
-	if !replaced && !p.comparableTo(good) { // nothing shows whether an earlier loss is repaired
-		c.Bytes, c.Inherited = lastLoss(earlier, good), true
-	}
 	exceeds := func(some, all, few int64) bool {
 		return (some >= few || c.emptied) && float64(some) > *from.MaxChange*float64(all)
+	}
+	if !replaced && !p.comparableTo(good) {
+		c.Bytes, c.Inherited = lastLoss(earlier, good), true // nothing shows whether an earlier loss is repaired
+		measured := good.Tables > 0 && p.Tables > 0
+		if measured && !exceeds(c.Bytes, c.OfBytes, fewBytes) {
+			c.Bytes, c.OfBytes = good.Tables-p.Tables, good.Tables
+			c.Inherited, c.emptied = false, false // the statistics of small tables differ between members
+		}
 	}
 	tooMuch := *from.MaxChange < 1 && (exceeds(c.Files, c.OfFiles, fewFiles) || exceeds(c.Bytes, c.OfBytes, fewBytes))
 	if tooMuch || replaced {
@@ -108,7 +113,10 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 // lastLoss returns the bytes that the server of a good base backup lacked in its last suspect one since then, or 0.
 func lastLoss(points []Point, good Point) int64 {
 	shrunk := slices.DeleteFunc(slices.Clone(points), func(p Point) bool {
-		return p.Serial < good.Serial || p.Suspect == nil || p.Suspect.Replaced
+		if p.Serial < good.Serial || p.Suspect == nil || p.Suspect.Replaced {
+			return true
+		}
+		return !p.comparableTo(good) && !p.Suspect.Inherited // it was compared by Tables, which shows a repair too
 	})
 	if len(shrunk) == 0 {
 		return 0

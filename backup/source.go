@@ -22,6 +22,7 @@ type Source struct {
 	// These are stored with the base backup of a database: see Point.
 	Method, Version, Server, Inexact, ServerNeeds string
 	Transactions                                  uint64
+	Tables                                        int64
 	// Replaces reports whether another server has taken the place of that of the latest good base backup. It may be nil.
 	Replaces func(History) bool
 

@@ -241,7 +241,7 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 		return err
 	})
 	source.Method, source.Version, source.Server, source.Inexact = base.Method, base.Version, base.Server, base.Inexact
-	source.ServerNeeds, source.Transactions = base.ServerNeeds, base.Origin.Transactions
+	source.ServerNeeds, source.Transactions, source.Tables = base.ServerNeeds, base.Origin.Transactions, base.Tables
 	if m.db.Engine == database.MariaDB && !base.Origin.Restored && !r.accept {
 		// Its log can begin a branch too, after which only the size may change freely.
 		source.MaxChange = new(1.0)

@@ -176,6 +176,8 @@ type BaseBackup struct {
 	Version string
 	// Server identifies the data directory of MariaDB by the time at which it was set up. PostgreSQL has that in Position.
 	Server string
+	// Tables is that of backup.Point.
+	Tables int64
 	// Origin says where the data of a MariaDB server comes from.
 	Origin Origin
 	// Inexact names the tables that the backup may not have exactly; empty if there are none.

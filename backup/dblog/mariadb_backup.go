@@ -135,6 +135,8 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err := client.QueryRowContext(ctx, serverFacts).Scan(&version, &setUp, &applied, &current); err != nil {
 		return nil, err
 	}
+	var tables int64
+	_ = client.QueryRowContext(ctx, tableBytes).Scan(&tables) // without statistics, only backups of one method are compared
 	// Before the copy begins: it may wait with a lock until it is read.
 	inexact := m.tablesAtRisk(ctx, func(_, engine string) bool { return engine == "MyISAM" || engine == "Aria" })
 	b, obstacle := m.startFileCopy(ctx, client)
@@ -145,7 +147,7 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	} else {
 		return nil, err
 	}
-	b.Version, b.Server = majorOfMariaDB(version), setUp
+	b.Version, b.Server, b.Tables = majorOfMariaDB(version), setUp, tables
 	b.Origin = Origin{Restored: m.restoreID != "", Replicated: applied != "", Transactions: transactions(current)}
 	return b, nil
 }
@@ -153,6 +155,11 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 // serverFacts also selects the time of mariadb-install-db, because a server has no ID of its own.
 const serverFacts = `SELECT @@version, IFNULL(MIN(UNIX_TIMESTAMP(create_time)), ''), @@gtid_slave_pos, @@gtid_current_pos
 FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'global_priv'`
+
+// tableBytes opens no table, which could make the server repair it. So it counts only InnoDB. It is at least 1, because 0
+// means that the size is not known.
+const tableBytes = `SELECT IFNULL(SUM(clustered_index_size) * @@innodb_page_size, 1) FROM mysql.innodb_table_stats
+WHERE database_name NOT IN ` + systemDatabases
 
 // transactions adds up the sequence numbers of a position such as "0-1-270,1-2-5".
 func transactions(position string) (sum uint64) {

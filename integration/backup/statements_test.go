@@ -61,6 +61,18 @@ func TestMariaDBDumpHasTheStateOfItsServer(t *testing.T) {
 	}
 }
 
+func TestLossBeforeAChangeOfMethodIsSuspect(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	m := createMariaDB(t)
+	m.sql("USE stock; CREATE TABLE large AS SELECT repeat('x', 1000) AS v FROM seq_1_to_12000; ANALYZE TABLE large")
+	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
+	n.complete()
+	m.sql("DROP TABLE stock.large;" + documented(t, "recovery.md", "grant of mariadb-backup"))
+	if out, _ := n.Run("backup", "run", "stock"); !strings.Contains(out, " suspect ") {
+		t.Errorf("found %s, expected a suspect base backup", out)
+	}
+}
+
 func TestAnotherServerIsNotTheLatest(t *testing.T) {
 	tier.Soak(t, time.Minute)
 	for engine, create := range map[string]func(*testing.T) (*server, database, string){"postgresql": vaultOfPostgreSQL, "mariadb": vaultOfMariaDB} {
