@@ -242,8 +242,8 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 	})
 	source.Method, source.Version, source.Server, source.Inexact = base.Method, base.Version, base.Server, base.Inexact
 	source.ServerNeeds, source.Transactions, source.Tables = base.ServerNeeds, base.Origin.Transactions, base.Tables
-	if m.db.Engine == database.MariaDB && !base.Origin.Restored && !r.accept {
-		// Its log can begin a branch too, after which only the size may change freely.
+	if !base.Origin.Restored && !r.accept {
+		// After a restore or another branch of the log, only the size may change freely.
 		source.MaxChange = new(1.0)
 	}
 	source.Replaces = func(h backup.History) bool { return m.replaces(base, h, r.job.status().State) }

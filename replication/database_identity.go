@@ -15,7 +15,10 @@ import (
 func (m databaseMethod) replaces(base *dblog.BaseBackup, h backup.History, s State) bool {
 	good := h.LatestGood()
 	if m.db.Engine == database.PostgreSQL {
-		return baseOf(good).OtherSystem(dblog.Base{Position: base.Position})
+		now := dblog.Base{Position: base.Position}
+		sameSystem := func(p backup.Point) bool { return !baseOf(p).OtherSystem(now) }
+		restored := !s.Restored.IsZero() && slices.ContainsFunc(h.Good, sameSystem) // maybe from before an upgrade
+		return !sameSystem(good) && !restored || now.FarBehind(baseOf(good))
 	}
 	// The members of MariaDB share no identity, so several facts stand in for it.
 	installed := setUpOf(base.Server)
@@ -24,7 +27,11 @@ func (m databaseMethod) replaces(base *dblog.BaseBackup, h backup.History, s Sta
 	switch {
 	case good.Server == "": // there is no good backup, or it is from before 0.2.0 and names no server
 		return false
-	case base.Server == good.Server, continuesLog: // an upgrade changes the time of the setup
+	case continuesLog: // an upgrade changes the time of the setup
+		return false
+	case base.Origin.Transactions < good.Transactions/2 && !base.Origin.Restored: // no lag explains that, whatever its setup is
+		return true
+	case base.Server == good.Server:
 		return false
 	case ofOtherServer(h.Last): // this member may have been rebuilt from that server
 		return true

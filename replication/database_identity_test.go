@@ -30,6 +30,9 @@ func TestWhichMariaDBIsAnotherServer(t *testing.T) {
 		{name: "restored", good: []string{first}, server: later, origin: dblog.Origin{Restored: true}},
 		{name: "failback without writes", good: []string{first, second}, server: first},
 		{name: "returned after another server", good: []string{first}, afterOther: true, server: first},
+		{name: "from the same image", good: []string{first}, server: first, origin: dblog.Origin{Transactions: 3}, want: true},
+		{name: "empty replica from before", good: []string{first}, server: second, origin: dblog.Origin{Replicated: true, Transactions: 3}, want: true},
+		{name: "emptied former primary", good: []string{first, second}, server: first, origin: dblog.Origin{Transactions: 3}, want: true},
 		{name: "new at the same member", good: []string{first}, server: later, want: true},
 		{name: "new at another member", good: []string{first}, server: second, want: true},
 		{name: "new at a former primary", good: []string{first, second}, server: later, want: true},
@@ -49,8 +52,41 @@ func TestWhichMariaDBIsAnotherServer(t *testing.T) {
 		if tc.continuesLog {
 			s.Base = time.Now()
 		}
+		if tc.origin == (dblog.Origin{}) {
+			tc.origin.Transactions = 50
+		}
 		m := databaseMethod{db: Database{Engine: database.MariaDB}}
 		if got := m.replaces(&dblog.BaseBackup{Server: tc.server, Origin: tc.origin}, h, s); got != tc.want {
+			t.Errorf("%s: found %v, expected %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestWhichPostgreSQLIsAnotherServer(t *testing.T) {
+	const former, present = "000000000000000A", "000000000000000B"
+	var h backup.History
+	for i, system := range []string{former, present} {
+		h.Last.Position, h.Last.Serial = system+"-00000001/00000000F0000028", uint64(i+1)
+		h.Good = append(h.Good, h.Last)
+	}
+	for _, tc := range []struct {
+		name, position string
+		restored, want bool
+	}{
+		{"the same", present + "-00000001/00000000F1000028", false, false},
+		{"set back a little", present + ".0001-00000001/00000000E0000028", true, false},
+		{"restored to its beginning", present + "-00000002/0000000003000028", true, false},
+		{"restored from before an upgrade", former + ".0001-00000002/00000000F1000028", true, false},
+		{"from before an upgrade", former + "-00000001/00000000F1000028", false, true},
+		{"from the same image", present + ".0001-00000001/0000000002000028", true, true},
+		{"new after a restore", "000000000000000C-00000001/00000000F1000028", true, true},
+	} {
+		var s State
+		if tc.restored {
+			s.Restored = time.Now()
+		}
+		m := databaseMethod{db: Database{Engine: database.PostgreSQL}}
+		if got := m.replaces(&dblog.BaseBackup{Position: tc.position}, h, s); got != tc.want {
 			t.Errorf("%s: found %v, expected %v", tc.name, got, tc.want)
 		}
 	}

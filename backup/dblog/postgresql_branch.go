@@ -271,6 +271,14 @@ func (b Base) OtherSystem(other Base) bool {
 	return id(b) != id(other)
 }
 
+// FarBehind reports whether a base backup of PostgreSQL has less than half the log of another one, although its server
+// was never restored or promoted. A copy of an installed image has the identifier of the system, but not its history.
+func (b Base) FarBehind(other Base) bool {
+	stream, offset, _ := parsePosition(b.Position) // an invalid one has no stream
+	_, reached, _ := parsePosition(other.Position)
+	return stream == walStream(b.system(), 1) && offset < reached/2
+}
+
 // systemDigits is the length of the identifier of a database system.
 const systemDigits = 16
 

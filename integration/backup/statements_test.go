@@ -95,6 +95,31 @@ func TestAnotherServerIsNotTheLatest(t *testing.T) {
 	}
 }
 
+// The empty server is a copy of the lost one from the day of its installation.
+func TestServerFromTheSameImageIsNotTheLatest(t *testing.T) {
+	tier.Soak(t, time.Minute)
+	for engine, create := range map[string]func(*testing.T) (*server, database, string){"postgresql": vaultOfPostgreSQL, "mariadb": vaultOfMariaDB} {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			s, lost, dsn := create(t)
+			lost.kill()
+			s.run("cp", "-a", "data", "image")
+			lost.start()
+			for range 20 {
+				lost.sql("CREATE TABLE stock.history (n INT); DROP TABLE stock.history")
+				lost.rotate()
+			}
+			v := startVault(t, engine, dsn, lost)
+			v.add()
+			v.awaitStored()
+			lost.kill()
+			s.run("sh", "-ec", "rm -r data; mv image data")
+			lost.start()
+			v.expectOtherServer()
+		})
+	}
+}
+
 // reinstall replaces a server by one with an empty table. Unlike createMariaDB, it copies no installation.
 func (m *mariadb) reinstall() {
 	m.t.Helper()
