@@ -106,10 +106,53 @@ func (w *diskWriter) plan(ctx context.Context, base Point, all bool) error {
 	} else if err != nil {
 		return err
 	}
-	if err := w.planChanges(before); err != nil || !all {
+	if err := w.planChanges(before); err != nil {
 		return err
 	}
-	return w.planFull(FullRun)
+	if all {
+		return w.planFull(FullRun)
+	}
+	switch cut, err := w.wasCut(ctx); {
+	case errors.Is(err, ErrDamaged):
+		w.former = nil
+		return w.planFull(BaseDamaged)
+	case cut:
+		w.former = nil
+		return w.planFull(Shrunk)
+	default:
+		return err
+	}
+}
+
+// wasCut reports whether the disk has lost data by shrinking, and has grown again. Its bitmap has no trace of that. A cut
+// removes all data behind it, so the last block with data that the bitmap calls unchanged shows it: it now ends with zeros.
+func (w *diskWriter) wasCut(ctx context.Context) (bool, error) {
+	const sector = 512
+	isEmpty := w.isEmptySegment()
+	for _, s := range slices.Backward(w.former) {
+		if isEmpty(s) {
+			continue
+		}
+		blocks, err := w.segmentBlocks(ctx, s)
+		if err != nil {
+			return false, err
+		}
+		hole := w.Repository.hole()
+		for _, b := range slices.Backward(blocks) {
+			if b.Object == hole || w.dirty.any(s.Start+b.Start, 1) {
+				continue
+			}
+			data := make([]byte, b.Length)
+			if b.Length < blockSize && b.Object == w.hash(data) {
+				continue // the end of the disk is no whole hole
+			}
+			if n, err := w.Reader.ReadAt(data, s.Start+b.Start); n < len(data) {
+				return false, cmp.Or(err, io.ErrUnexpectedEOF)
+			}
+			return w.hash(data) != b.Object && isZero(data[max(0, len(data)-sector):]), nil
+		}
+	}
+	return false, nil
 }
 
 func (w *diskWriter) planFull(reason Reason) error {

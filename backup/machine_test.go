@@ -199,6 +199,26 @@ func TestMachineFollowsItsDisk(t *testing.T) {
 	}
 }
 
+// QEMU drops the part of a bitmap that a disk loses, and adds a clean part when the disk grows.
+func TestDiskThatShrankAndGrewIsReadInFull(t *testing.T) {
+	const mib, size = 1 << 20, 40<<20 + 512
+	b := newMachineBench(t, size)
+	for name, c := range map[string]struct{ cut, written int64 }{
+		"at a segment": {16 * mib, 0}, "inside the last block": {21*mib - cluster, 0}, "with a new end": {16 * mib, 21*mib - cluster},
+	} {
+		b.disk.write(0, mib)
+		b.disk.write(20*mib, mib)
+		b.store(false)
+		b.disk.trim(c.cut, size-c.cut)
+		clear(b.disk.dirty)
+		b.disk.write(c.written, cluster)
+		if got := b.store(false); got.Reason != Shrunk {
+			t.Errorf("%s: found %+v, expected a disk that has shrunk", name, got)
+		}
+		b.expectDisk(name)
+	}
+}
+
 func TestThinDiskIsRestored(t *testing.T) {
 	const size, far = 1 << 40, 700 << 30
 	b := newMachineBench(t, size)

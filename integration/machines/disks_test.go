@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/hypervisor"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
 )
@@ -88,4 +89,16 @@ datasets: {web-1: {from: {site: city, machine: web-1}, to: vault, skip_disks: [v
 	n.expect(0, "restore web-1 --to "+c.dir+"/restored")
 	must(t, hypervisor.Compare(image, c.dir+"/restored/vdb.raw"))
 	n.expect(0, "backup list web-1", "damaged")
+}
+
+func TestDiskThatShrankAndGrew(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 32 << 20, Data: 32 << 20}}}, "")
+	image, to := s.web.Image("vdb"), testkit.ShortDir(t)
+	hypervisor.Own(t, to)
+	hypervisor.Run(t, "qemu-img", "resize", "--shrink", image, "28M")
+	hypervisor.Run(t, "qemu-img", "resize", image, "32M")
+	s.expect(0, "replication run web")
+	s.expect(0, "restore web --to "+to+"/restored")
+	must(t, hypervisor.Compare(image, to+"/restored/vdb.raw"))
 }
