@@ -22,6 +22,9 @@ const (
 	CopyUnavailable CopyState = "store-unavailable"
 	CopyDamaged     CopyState = "damaged"
 	CopyFull        CopyState = "pool-full"
+	// CopyUnflushed is the state of a machine that was started without the export, although its last copied blocks may
+	// not have reached the disk.
+	CopyUnflushed CopyState = "unflushed"
 )
 
 // Copy describes how a machine depends on an Export.
@@ -35,6 +38,8 @@ type Copy struct {
 	// Disk is damaged. Intact is the latest earlier recovery point without that damage; zero if none was found.
 	Disk   string    `json:"disk,omitempty"`
 	Intact time.Time `json:"intact,omitzero"`
+	// Reader identifies the QEMU process while it reads from the export; else it is "".
+	Reader string `json:"-"`
 }
 
 // copier is the history of the copy.
@@ -42,6 +47,8 @@ type copier struct {
 	done    map[string]int64     // by disk; a repeated job begins at 0, but skips the copied blocks
 	pulled  map[string]time.Time // by disk: the start of its last job
 	flushed map[string]bool
+	// unflushed reports that the machine was in CopyUnflushed, so even a clean shutdown leaves its disks incomplete.
+	unflushed bool
 }
 
 // Resume continues the guest of a machine that was paused because the export had failed. It must be called again and again:
@@ -52,9 +59,11 @@ func (e *Export) Resume(h *Hypervisor, name string) (Copy, error) {
 
 // CopyOptions are the settings of Export.Copy.
 type CopyOptions struct {
-	Volumes string // the prefix that Prepare got; "": the disks are never copied
-	Start   bool   // start jobs, also again: a job that has failed leaves no trace
-	Fenced  bool   // the guest must stay paused
+	Volumes  string // the prefix that Prepare got; "": the disks are never copied
+	Start    bool   // start jobs, also again: a job that has failed leaves no trace
+	Fenced   bool   // the guest must stay paused
+	HostBoot string // changes with each boot of the host
+	Reader   string // the last Copy.Reader that is stored on disk; "" if there is none
 }
 
 // serves returns the disks of a definition that read from the export.
@@ -85,43 +94,56 @@ func (e *Export) Copy(h *Hypervisor, name string, o CopyOptions) (Copy, error) {
 		e.locked(func() { e.interrupted = false })
 		err = m.Resume()
 	}
-	switch active := state != ShutOff && live.ID != nil; {
-	case err != nil:
-	case !active && len(remote) > 0:
-		if c.State == CopyReading {
-			c.State = CopyShutOff
-		}
-	case o.Volumes == "":
-	case !active:
-		remote, err = e.attachAgain(m, o.Volumes)
+	var process string // "" unless the machine is active
+	if state != ShutOff && live.ID != nil {
+		process = fmt.Sprint(o.HostBoot, "/", *live.ID)
+	}
+	switch {
+	case err != nil, o.Volumes == "":
+	case process == "":
+		remote, err = e.attachAgain(m, o.Volumes, remote)
+	case len(remote) == 0 && o.Reader != "" && o.Reader != process: // the process that has copied was not seen to flush
+		c.State, e.unflushed = CopyUnflushed, true
 	default:
+		if len(remote) > 0 {
+			c.Reader = process
+		}
 		if err = e.complete(m, live, remote); err == nil {
-			err = e.advance(m, live, remote, &c, o.Start)
+			err = e.advance(m, live, remote, &c, o.Start && o.Reader == process)
 		}
 	}
 	e.count(&c, remote)
-	if err == nil && len(remote) == 0 && !c.Paused {
+	switch {
+	case c.State != CopyReading:
+	case process == "" && len(remote) > 0:
+		c.State = CopyShutOff
+	case err == nil && len(remote) == 0 && !c.Paused:
 		c.State = CopyLocal
 	}
 	return c, err
 }
 
-// attachAgain gives the disks their backing stores back if the machine has crashed before they were flushed, and returns them.
-// That is always right: a copy only adds the blocks that the backing store has.
-func (e *Export) attachAgain(m Machine, volumes string) ([]string, error) {
-	if clean, err := m.endedCleanly(); clean || err != nil {
-		return nil, err
+// attachAgain gives the disks their backing stores back if the machine has crashed before they were flushed, and returns the
+// disks that have one. That is always right: a copy only adds the blocks that the backing store has.
+func (e *Export) attachAgain(m Machine, volumes string, remote []string) ([]string, error) {
+	if clean, err := m.endedCleanly(); clean && !e.unflushed || err != nil {
+		return remote, err
 	}
 	d, err := m.withSecrets()
 	if err != nil {
-		return nil, err
+		return remote, err
 	}
+	attached := len(e.serves(d))
 	for i, disk := range d.Devices.Disks {
 		if isVolume(fileOf(disk), volumes) {
 			d.Devices.Disks[i].BackingStore = backingStore(disk.Target.Dev, e.socket)
 		}
 	}
-	return e.serves(d), (&Hypervisor{rpc: m.rpc}).Define(d)
+	if len(e.serves(d)) > attached {
+		err = (&Hypervisor{rpc: m.rpc}).Define(d)
+	}
+	e.unflushed = e.unflushed && err != nil
+	return e.serves(d), err
 }
 
 // condition returns the state of the export for some disks, and whether a paused guest may continue.

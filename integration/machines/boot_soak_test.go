@@ -200,12 +200,11 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	must(t, err)
 }
 
-// TestSoakFullPoolAndCrash keeps the copy from starting with a pool that is nearly full. Then the host fails just as libvirt
-// has removed the backing stores, and none of the copied blocks has reached the disk.
-func TestSoakFullPoolAndCrash(t *testing.T) {
-	tier.Soak(t, 2*time.Minute)
+// newStuckCopy restores a machine to a pool that is nearly full, which keeps the copy from starting. It also returns the
+// former image of vdb, and the folder of the pool.
+func newStuckCopy(t *testing.T) (_ *repairSite, source, pool string) {
 	s := newRepairSite(t, hypervisor.Spec{Disks: []hypervisor.Disk{{Size: 32 << 20, Data: 32 << 20}}}, "")
-	source, pool := s.web.Image("vdb"), testkit.ShortDir(t)
+	source, pool = s.web.Image("vdb"), testkit.ShortDir(t)
 	hypervisor.Run(t, "mount", "-t", "tmpfs", "-o", "size=200M", "pool", pool)
 	t.Cleanup(func() { hypervisor.Run(t, "umount", "--lazy", pool) })
 	hypervisor.Run(t, "fallocate", "-l", "182M", pool+"/filler")
@@ -215,10 +214,41 @@ func TestSoakFullPoolAndCrash(t *testing.T) {
 	s.awaitPlace(func(p restorer.Status) bool { return p.Host.Pools["small"].Free > 0 })
 	s.repair()
 	s.await("status --verbose", "its pool is nearly full")
+	return s, source, pool
+}
 
+var backingStores = regexp.MustCompile(`(?s)<backingStore type='network'.*?</backingStore>`)
+
+// TestSoakCrashAtTheEndOfACopy has a crash after the copy of the first disk. After a second crash, with all disks copied and
+// none flushed, the machine starts before the node.
+func TestSoakCrashAtTheEndOfACopy(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
+	s, source, pool := newStuckCopy(t)
+	attached := func() bool { return len(backingStores.FindAllString(s.web.XML(), -1)) == 2 }
+	s.web.Kill()
+	s.hv.DefineXML(strings.Replace(s.web.XML(), backingStores.FindString(s.web.XML()), "", 1))
+	testkit.Until(t, "the backing store of the first disk", attached)
+
+	s.Kill()
+	s.hv.DefineXML(backingStores.ReplaceAllString(s.web.XML(), ""))
+	s.hv.Virsh("start", "web", "--paused")
+	must(t, os.Remove(pool+"/filler"))
+	s.Start()
+	s.await("status --verbose", "blocks can read as zeros")
+	s.web.Kill()
+	testkit.Until(t, "both backing stores", attached)
+	s.web.Boot()
+	s.awaitLocal()
+	must(t, hypervisor.Compare(source, s.web.Image("vdb")))
+}
+
+// TestSoakFullPoolAndCrash lets the host fail just as libvirt has removed the backing stores, and none of the copied blocks has reached the disk.
+func TestSoakFullPoolAndCrash(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
+	s, source, pool := newStuckCopy(t)
 	s.web.Kill()
 	s.Kill()
-	s.hv.DefineXML(regexp.MustCompile(`(?s)<backingStore type='network'.*?</backingStore>`).ReplaceAllString(s.web.XML(), ""))
+	s.hv.DefineXML(backingStores.ReplaceAllString(s.web.XML(), ""))
 	records, err := filepath.Glob(s.DataDir + "/restores/*.export")
 	must(t, err)
 	hypervisor.Run(t, "sed", "-i", `s/"host_boot":"/&former-/`, records[0])

@@ -35,8 +35,9 @@ type exportRecord struct {
 	Run      string             `json:"run"`
 	Choice   replication.Choice `json:"choice"`
 	Machine  machineJournal     `json:"machine"`
-	Volumes  string             `json:"volumes"`   // the prefix
-	HostBoot string             `json:"host_boot"` // the boot of the host in which it was last served
+	Volumes  string             `json:"volumes"`         // the prefix
+	HostBoot string             `json:"host_boot"`       // the boot of the host in which it was last served
+	Reader   string             `json:"reader,omitzero"` // see machine.CopyOptions
 }
 
 // export serves a recovery point to the machine of one run, resumes its guest and copies its disks.
@@ -73,7 +74,7 @@ func hostBoot() string {
 // addExport stores and starts the export of the journal, unless it exists.
 func (p *place) addExport(h *machine.Hypervisor) error {
 	j := p.journal
-	id, record := p.exportID(j), exportRecord{j.Run, j.Choice, *j.Machine, j.volumes(), hostBoot()}
+	id, record := p.exportID(j), exportRecord{Run: j.Run, Choice: j.Choice, Machine: *j.Machine, Volumes: j.volumes(), HostBoot: hostBoot()}
 	if err := h.ShareFolder(p.r.sockets); err != nil {
 		return err
 	}
@@ -199,7 +200,8 @@ func (x *export) run(ctx context.Context) {
 			supervise.Sleep(ctx, firstRetry)
 		}
 	}
-	if err := os.Remove(x.p.r.recordOf(x.id)); err != nil {
+	// A record that returns after a loss of power would make a complete copy seem unflushed.
+	if err := errors.Join(os.Remove(x.p.r.recordOf(x.id)), x.p.r.sync(x.p.r.folder)); err != nil {
 		x.p.log.Warn("the record of an export is left", "error", err)
 	}
 	x.p.locked(func() { delete(x.p.exports, x.id) })
@@ -232,7 +234,10 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 		return false, err
 	}
 	copying := x.takeTurn()
-	c, err := x.server.Copy(h, name, machine.CopyOptions{Volumes: x.Volumes, Start: copying, Fenced: fenced || !known})
+	c, err := x.server.Copy(h, name, machine.CopyOptions{Volumes: x.Volumes, Start: copying, Fenced: fenced || !known, HostBoot: hostBoot(), Reader: x.Reader})
+	if err == nil {
+		err = x.noteReader(c.Reader)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -251,6 +256,20 @@ func (x *export) step(h *machine.Hypervisor) (done bool, err error) {
 		s.Machine, s.Copy, s.Fault = name, c, ""
 	})
 	return c.State == machine.CopyLocal, nil
+}
+
+// noteReader stores the QEMU process that reads from the export. Its copy begins only after that.
+func (x *export) noteReader(reader string) error {
+	if reader == "" || reader == x.Reader {
+		return nil
+	}
+	record := x.exportRecord
+	record.Reader = reader
+	if err := x.p.r.write(x.p.r.recordOf(x.id), record); err != nil {
+		return err
+	}
+	x.Reader = reader
+	return nil
 }
 
 // search finds the machine that has the volumes now, and reports whether they are deleted.

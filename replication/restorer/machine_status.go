@@ -71,6 +71,8 @@ func (e Export) state() string {
 		return "has left the volumes " + e.Volumes + ".*, which keep a recovery point in " + store + ": delete them"
 	case e.State == machine.CopyShutOff:
 		return "is shut off, and depends on " + store + " until it has run long enough to copy its disks"
+	case e.State == machine.CopyUnflushed:
+		return "was started again before the copy from " + store + " was flushed, so blocks can read as zeros"
 	case e.State == machine.CopyUnavailable:
 		return cmp.Or(paused, "can't be copied: ") + store + " is unavailable"
 	case e.State == machine.CopyDamaged:
@@ -112,6 +114,10 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 			a.Remedy = fmt.Sprintf("repair the store, or run 'pharos restore --plan PLAN %s' with a single plan whose target is %s: "+
 				"all its datasets then return to that time, the latest without this damage", flags, s.Site)
 		}
+	case e.State == machine.CopyUnflushed:
+		a.Code, a.Title = policy.AlarmMachineDamaged, "the disks of "+s.Dataset+" may lack blocks"
+		a.Remedy = "shut the machine down, and start it when the status calls it shut off: " + s.Node + " then copies the missing blocks. " +
+			"If the guest has found damage meanwhile, restore it again"
 	case e.Paused && now.Sub(e.Since) > resumeTime:
 		a.Code, a.Title = policy.AlarmMachinePaused, "the guest of "+s.Dataset+" is paused"
 		a.Remedy = "fix the cause; " + s.Node + " then resumes the guest by itself"

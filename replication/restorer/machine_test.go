@@ -44,6 +44,7 @@ func TestAlarmsOfAnExport(t *testing.T) {
 		{"web", machine.Copy{State: machine.CopyReading, Paused: true}, time.Second, ""},
 		{"web", machine.Copy{State: machine.CopyUnavailable, Paused: true}, time.Minute, policy.AlarmMachinePaused},
 		{"web", machine.Copy{State: machine.CopyDamaged}, 0, policy.AlarmMachineDamaged},
+		{"web", machine.Copy{State: machine.CopyUnflushed}, 0, policy.AlarmMachineDamaged},
 		{"web", machine.Copy{State: machine.CopyShutOff}, time.Hour, policy.AlarmMachineCopyStuck},
 		{"web.before-1", machine.Copy{State: machine.CopyDamaged}, time.Hour, ""},
 		{"", machine.Copy{}, time.Hour, ""},
