@@ -101,6 +101,15 @@ func (n Needs) removed(at Place) []string {
 	})
 }
 
+// CopyWarnings returns the risks of any machine whose disks the host copies from an Export.
+func (h Host) CopyWarnings() []string {
+	const crashing = 7_002 // if it lists its block nodes at the end of a pull (ADR 54)
+	if h.QEMU/1000 != crashing {
+		return nil
+	}
+	return []string{"QEMU 7.2 can crash if a tool calls domstats or domblkinfo just as the copy of a disk ends: pause such monitoring until its disks are local"}
+}
+
 // Warnings returns the parts of the machine that it will lack at a place of the host, or that are replaced there.
 func (h Host) Warnings(n Needs, at Place) (all []string) {
 	unlessAtHome := ""
@@ -158,6 +167,7 @@ type Host struct {
 	Bridges  []string        `json:"bridges,omitempty"` // and other network devices
 	Archs    map[string]Arch `json:"archs,omitempty"`
 	Machines []Identity      `json:"machines,omitempty"`
+	QEMU     uint64          `json:"qemu,omitzero"` // its version, as in Hypervisor.version; 0 if it is not known
 
 	Resources     []Resource `json:"resources"`                   // nil if the host was not inspected, like the fields below
 	HugeMemory    uint64     `json:"huge_memory_bytes,omitempty"` // free
@@ -191,6 +201,7 @@ func Inspect(h *Hypervisor, measured ...string) (Host, error) {
 	host := Host{Archs: map[string]Arch{}}
 	var machinesErr error
 	host.Memory, _ = h.availableMemory() // 0 stops no rescue
+	host.QEMU, _ = h.qemuVersion()       // it serves only a warning
 	host.Machines, machinesErr = h.identities()
 	host.Networks, _ = h.networks() // a daemon without that driver has none
 	devices, devicesErr := net.Interfaces()

@@ -169,6 +169,9 @@ func (m Machine) lastEnd() (shutDown, crashed, destroyed bool, err error) {
 // version returns that of libvirt as major * 1,000,000 + minor * 1,000 + release.
 func (h *Hypervisor) version() (uint64, error) { return h.rpc.ConnectGetLibVersion() }
 
+// qemuVersion is version for QEMU.
+func (h *Hypervisor) qemuVersion() (uint64, error) { return h.rpc.ConnectGetVersion() }
+
 func (h *Hypervisor) hostCapabilities() (*libvirtxml.Caps, error) {
 	text, err := h.rpc.ConnectGetCapabilities()
 	if err != nil {

@@ -149,7 +149,8 @@ func (s Status) Runs() bool {
 // Warnings returns the facts that an operator must know before a state is restored at the place.
 func (s Status) Warnings(c replication.Choice) []string {
 	if c.Machine != nil {
-		return cmp.Or(s.Host, new(machine.Host)).Warnings(*c.Machine, s.Place)
+		host := cmp.Or(s.Host, new(machine.Host))
+		return append(host.Warnings(*c.Machine, s.Place), host.CopyWarnings()...)
 	}
 	return s.Destination.Warnings(c)
 }

@@ -55,3 +55,12 @@ func TestAlarmsOfAnExport(t *testing.T) {
 		}
 	}
 }
+
+func TestWarningOfQEMUThatCanCrash(t *testing.T) {
+	for version, want := range map[uint64]int{0: 0, 7_002_015: 1, 10_000_002: 0} {
+		place := Status{Host: &machine.Host{QEMU: version}}
+		if found := place.Warnings(replication.Choice{Machine: &machine.Needs{}}); len(found) != want {
+			t.Errorf("%d: found the warnings %q, expected %d", version, found, want)
+		}
+	}
+}
