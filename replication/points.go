@@ -103,7 +103,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 		point, err = source.backup(ctx, r)
 	}
 	// Equal data is stored once, so a new recovery point shares the damage that its backup has found.
-	verifies := r.full || point.Machine != nil && point.Machine.FoundDamage()
+	verifies := r.full || point.Machine != nil && point.Machine.FoundDamage() || err == nil && r.sharesDamage(ctx, point)
 	if verifies {
 		point, err = m.verify(ctx, r, source, point, err)
 	}

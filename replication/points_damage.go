@@ -259,6 +259,13 @@ func (s Status) damageAlarm() policy.AlarmStatus {
 	}
 }
 
+// sharesDamage reports whether a new recovery point lacks data of a damaged one. The index keeps the lost blocks of earlier
+// points, so a backup does not store them again if the source gets them back.
+func (r *pointRun) sharesDamage(ctx context.Context, point backup.Point) bool {
+	damage := r.job.status().Damage
+	return damage != nil && len(damage.Points) > 0 && errors.Is(r.points.Check(ctx, point), backup.ErrDamaged)
+}
+
 // verify reads all recovery points back, repairs the new one, and notes the damage in the state. failure is the error of
 // the backup, which damage may have caused: the earlier recovery points are verified then too.
 func (m pointMethod) verify(ctx context.Context, r *pointRun, source pointSource, point backup.Point, failure error) (backup.Point, error) {

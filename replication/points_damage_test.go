@@ -142,3 +142,19 @@ func TestUnnoticedLossIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestDataThatReturnsIsStoredAgain(t *testing.T) {
+	b := newGuardBench(t, func(d *Dataset) { d.Points.Retention.Last = 10 })
+	b.removePacks()
+	for i, content := range []string{"other", "content"} {
+		if err := os.WriteFile(filepath.Join(b.source, "image"), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		b.order(Orders{Full: i == 0})
+	}
+	to := t.TempDir()
+	_, err := b.dataset.Restore(t.Context(), RestoreRequest{To: to}, &meter.Progress{})
+	if found, _ := os.ReadFile(filepath.Join(to, "image")); err != nil || string(found) != "content" {
+		t.Errorf("found %q and %v, expected the data that has returned", found, err)
+	}
+}
