@@ -51,7 +51,7 @@ nav:
       - Terms and rules: [glossary.md, how-it-decides.md]
       - Settings and files: [config.md, operations.md]
       - For programs: [alarms.md, metrics.md, roles.md]
-      - Evidence: [known-issues.md, security.md, other-tools.md, measurements.md, sizes.md]
+      - Evidence: [known-issues.md, field-tests.md, security.md, other-tools.md, measurements.md, sizes.md]
       - For contributors: [code.md, lab.md, shop.md]
   - Details of the guides:
       - Run a cluster: [reference/doctor.md, reference/cluster.md, reference/sandbox.md]
