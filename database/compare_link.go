@@ -121,7 +121,7 @@ func (l *link) await(ctx context.Context) error {
 		case replica.Applied.Covers(primary.Written):
 			return nil
 		case replica.Stopped != "" && waited > stoppedLimit:
-			return fmt.Errorf("the replica at %s has stopped (%s): %s", l.replica.site, replica.Stop(), l.engine.ResumeAdvice)
+			return fmt.Errorf("the replica at %s has stopped (%s): %s", l.replica.site, replica.Stop(), l.engine.Resume(replica))
 		case waited > lagLimit:
 			return fmt.Errorf("the replica at %s is more than %s behind: wait until it has caught up, or end its delay", l.replica.site, lagLimit)
 		case !supervise.Sleep(ctx, time.Millisecond+waited/8):

@@ -18,8 +18,8 @@ type Engine struct {
 	StopCommand string
 	// StartCommand starts such a server.
 	StartCommand string
-	// ResumeAdvice tells an operator how to make a stopped replica continue.
-	ResumeAdvice string
+	// resumeAdvice is the usual result of Resume.
+	resumeAdvice string
 	// OpenAdvice tells an operator how to make a primary accept writes.
 	OpenAdvice string
 	// ReplicaAdvice tells an operator how to use the file (%s) with the account for replication.

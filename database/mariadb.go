@@ -27,7 +27,7 @@ var MariaDB = Engine{
 	BlocksHosts:      true,
 	StopCommand:      "systemctl stop mariadb",
 	StartCommand:     "systemctl start mariadb",
-	ResumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
+	resumeAdvice:     "repair any error in SHOW SLAVE STATUS, then run START SLAVE there",
 	OpenAdvice:       "remove read_only and tx_read_only from its configuration, and run CALL pharos.keep_fence(FALSE); SET GLOBAL read_only = 0, GLOBAL tx_read_only = 0",
 	ReplicaAdvice:    "Run %s on each replica that does not use this account yet, while its replication is stopped.",
 	NodesRepoint:     true,

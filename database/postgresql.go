@@ -23,7 +23,7 @@ var PostgreSQL = Engine{
 	Port:               5432,
 	StopCommand:        "systemctl stop postgresql",
 	StartCommand:       "systemctl start postgresql",
-	ResumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
+	resumeAdvice:       "run SELECT pg_wal_replay_resume() there if its replay is paused. Otherwise its log has the reason: compare SHOW primary_conninfo with the primary",
 	OpenAdvice:         "remove default_transaction_read_only from its configuration and reload it, or end a fence with ALTER DATABASE … ALLOW_CONNECTIONS true",
 	ReplicaAdvice:      "Add the line of %s to ~postgres/.pgpass (mode 0600) on all members.",
 	FullCopy:           "--full",
@@ -179,6 +179,7 @@ SELECT recovery, pg_has_role('pg_read_all_stats', 'usage') AS privileged,
   CASE WHEN recovery THEN greatest(s.flushed, p.replayed) END AS received,
   CASE WHEN recovery THEN p.replayed END AS applied,
   CASE WHEN recovery THEN pg_is_wal_replay_paused() END AS paused,
+  ` + pgLimits + ` AS limits, ` + pgLimitTooLow + ` AS limit_too_low,
   w.status, w.conninfo, current_setting('cluster_name') AS cluster,
   NOT ` + PostgreSQLWritable + ` OR ` + pgReadOnly + ` AS closed,
   CASE WHEN NOT recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS segment,
@@ -215,8 +216,12 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	if r["privileged"] != "t" { // the server would return empty columns without an error
 		return State{}, &Error{PrivilegeMissing, errors.New("run GRANT pg_read_all_stats TO the account for monitoring")}
 	}
+	limits, err := parseLimits(r["limits"])
+	if err != nil {
+		return State{}, err
+	}
 	if r["recovery"] == "t" {
-		return pgReplica(r)
+		return pgReplica(r, limits)
 	}
 	if len(r["segment"]) < 8 {
 		return State{}, fmt.Errorf("found the WAL segment %q, expected 24 digits", r["segment"])
@@ -229,7 +234,7 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	state := State{Role: Primary, ReadOnly: r["closed"] == "t", Required: required}
+	state := State{Role: Primary, ReadOnly: r["closed"] == "t", Required: required, Limits: limits}
 	state.Written, err = walPosition(uint32(timeline), r["written"])
 	if err != nil {
 		return State{}, err
@@ -252,12 +257,13 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 	return state, nil
 }
 
-func pgReplica(r row) (State, error) {
+func pgReplica(r row, limits Limits) (State, error) {
 	timeline, err := strconv.ParseUint(r["timeline"], 10, 32)
 	if err != nil {
 		return State{}, err
 	}
-	state := State{Role: Replica, ReadOnly: true, Name: standbyName(r["conninfo"], r["cluster"])}
+	state := State{Role: Replica, ReadOnly: true, Name: standbyName(r["conninfo"], r["cluster"]), Limits: limits}
+	state.LimitTooLow = r["limit_too_low"] == "t"
 	state.Received, err = walPosition(uint32(timeline), r["received"])
 	if err != nil {
 		return State{}, err
@@ -269,6 +275,8 @@ func pgReplica(r row) (State, error) {
 	switch {
 	case r["status"] != "streaming":
 		state.Stopped = notConnected
+	case state.LimitTooLow:
+		state.Stopped = limitTooLow
 	case r["paused"] == "t":
 		state.Stopped = "replay is paused"
 	}

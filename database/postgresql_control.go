@@ -222,7 +222,7 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 	}
 	next.State = state
 	if state.Role == Replica {
-		next.Delay = pgDelay(r)
+		next.Delay = pgDelay(r, state)
 	}
 	if state.Role == Primary || state.Stopped == notConnected {
 		next.Name = ownName(r)
@@ -252,8 +252,10 @@ func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, e
 }
 
 // pgDelay returns the Delay of a replica from the result of pgCondition.
-func pgDelay(r row) *words.Obstacle {
+func pgDelay(r row, replica State) *words.Obstacle {
 	switch {
+	case replica.LimitTooLow:
+		return new(words.NewObstacle(limitTooLow, raiseLimit).VitalIf(true))
 	case r["delay"] != "0":
 		return new(words.NewObstacle("recovery_min_apply_delay is "+r["delay"], "set it to 0, and reload the server"))
 	case r["paused"] == "t":
@@ -482,8 +484,12 @@ func (c pgControl) configure(ctx context.Context, settings ...string) error {
 const promotionTimeout = time.Minute
 
 func (c pgControl) promote(ctx context.Context, waits bool) error {
-	if recovers, err := c.recovers(ctx); err != nil || !recovers {
+	r, err := one(c.query(ctx, "SELECT pg_is_in_recovery() AS recovers, "+pgLimitTooLow+" AS limit_too_low"))
+	if err != nil || r["recovers"] == "f" {
 		return err
+	}
+	if r["limit_too_low"] == "t" { // it may be the last server
+		return &Error{StatementFailed, errors.New(limitTooLow + ": " + raiseLimit)}
 	}
 	if !waits { // the first commit would wait forever for the replicas of the former primary
 		if err := c.stopWaiting(ctx); err != nil {
@@ -494,7 +500,7 @@ func (c pgControl) promote(ctx context.Context, waits bool) error {
 	if _, err := c.query(ctx, pgDisconnect); err != nil && !denied(err) {
 		return err
 	}
-	_, err := c.query(ctx, "SELECT pg_promote(false)") // it would look for the result only every 100 ms
+	_, err = c.query(ctx, "SELECT pg_promote(false)") // it would look for the result only every 100 ms
 	if denied(err) {
 		return err
 	}

@@ -51,7 +51,9 @@ SELECT format('the configuration has an error in %s, so that the server applies 
 FROM ` + pgInvalidFile + ` place WHERE place IS NOT NULL
 UNION ALL
 SELECT 'replay is paused', 'run SELECT pg_wal_replay_resume()', false -- a promotion ends the pause
-WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END
+WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AND NOT ` + pgLimitTooLow + `
+UNION ALL
+SELECT '` + limitTooLow + `', '` + raiseLimit + `', true WHERE ` + pgLimitTooLow + `
 UNION ALL
 SELECT 'wal_log_hints is off, so that pg_rewind can''t turn a former primary into a replica', 'set it to on and restart the server', false
 WHERE current_setting('wal_log_hints') = 'off' AND current_setting('data_checksums') = 'off'

@@ -78,7 +78,8 @@ func onlyStandby(name string) string { return `ANY 1 ("` + strings.ReplaceAll(na
 
 // pgPulse needs few positions: each commit, each fence and each change of a database or role writes log.
 const pgPulse = `
-SELECT concat(pg_conf_load_time(), (SELECT array_agg(xmin) FROM pg_db_role_setting)) AS settings,
+SELECT concat(pg_conf_load_time(), (SELECT array_agg(xmin) FROM pg_db_role_setting),
+    CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() END) AS settings,
   CASE WHEN pg_is_in_recovery()
     THEN row(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), pg_is_wal_replay_paused(),
       (SELECT row(pid, status, received_tli) FROM pg_stat_get_wal_receiver()))::text

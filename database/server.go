@@ -112,6 +112,9 @@ type State struct {
 	StoppedError string
 	// Broken reports that a replica has stopped at a transaction that it can't apply.
 	Broken bool
+	// LimitTooLow reports that a replica has paused at log that needs higher Limits. A promotion would shut it down.
+	LimitTooLow bool
+	Limits      Limits
 
 	// Kept are the folders with former data on the host of the server. Only Server.Read sets it.
 	Kept []Folder

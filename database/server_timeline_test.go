@@ -26,7 +26,7 @@ func TestReplicaKeepsItsTimelineWithoutPrimary(t *testing.T) {
 		{"streaming", "2", 2},
 		{"", "1", 2},
 	} {
-		replica.row = row{"privileged": "t", "recovery": "t", "status": step.status, "timeline": step.shown, "received": "0/20", "applied": "0/10"}
+		replica.row = row{"privileged": "t", "limits": "100 8 10 0 64", "recovery": "t", "status": step.status, "timeline": step.shown, "received": "0/20", "applied": "0/10"}
 		state, err := s.Read(t.Context())
 		if err != nil || state.Received != (WAL{step.want, 0x20}) || state.Applied != (WAL{step.want, 0x10}) {
 			t.Errorf("step %d: found %+v, %v, expected timeline %d", i, state, err, step.want)

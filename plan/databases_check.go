@@ -185,7 +185,7 @@ func (r *databases) stopped(ctx context.Context, s replicaSet) words.Obstacle {
 	ctx, cancel := context.WithTimeout(ctx, replicaset.RequestTimeout)
 	defer cancel()
 	if needed, err := primary.Session.NeedsRebuild(ctx, s.target.State.State); err != nil || !needed {
-		return cause.Until(s.Engine.ResumeAdvice)
+		return cause.Until(s.Engine.Resume(s.target.State.State))
 	}
 	cause.Text += fmt.Sprintf(". It can't catch up from the log of %s", primary.Site)
 	return cause.Until(r.rebuildAdvice(s))

@@ -92,7 +92,7 @@ func (r *databases) behind(s replicaSet) (database.Position, words.Message) {
 	}
 	reason := m.behind(goal)
 	if m.State.Stopped != "" {
-		reason.Remedy = s.Engine.ResumeAdvice
+		reason.Remedy = s.Engine.Resume(m.State.State)
 	}
 	return goal, reason
 }

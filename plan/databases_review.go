@@ -22,6 +22,9 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	if err == nil {
 		members = append(members, source)
 	}
+	obstacles = append(obstacles, s.limitsAboveTarget(source)...)
+	blocking, later := s.limitsBelowTarget()
+	obstacles, warnings = append(obstacles, blocking...), append(warnings, later...)
 	var events [2]database.Events // of these members
 	for i, m := range members {
 		found, scheduled, err := m.review(ctx)
@@ -43,6 +46,33 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	}
 	if len(unknown) > 0 {
 		warnings = append(warnings, s.target.stoppedEvents(unknown))
+	}
+	return obstacles, warnings
+}
+
+// limitsAboveTarget names the primaries whose log would shut the target down in its promotion. source may be nil.
+func (s replicaSet) limitsAboveTarget(source *member) (obstacles []words.Obstacle) {
+	for _, m := range s.others {
+		sendsLog := m == source || m.writablePrimary()
+		if low := s.target.State.Limits.Below(m.State.Limits, m.Site); low != nil && sendsLog {
+			obstacles = append(obstacles, low.Of(s.target.String()).VitalIf(true))
+		}
+	}
+	return obstacles
+}
+
+// limitsBelowTarget names the members that could not follow the target. That is mostly no obstacle: PostgreSQL's limits are
+// raised on the replicas first, and a switchover then spares the restart of the primary.
+func (s replicaSet) limitsBelowTarget() (obstacles []words.Obstacle, warnings []string) {
+	for _, m := range s.others {
+		low := m.State.Limits.Below(s.target.State.Limits, s.target.Site)
+		switch {
+		case low == nil, m.Err != nil, m.RestoreOnly:
+		case s.paired() && s.Paired(m.Site) && s.Failover.NeverAlone: // all commits would wait for it
+			obstacles = append(obstacles, low.Of(m.String()))
+		default:
+			warnings = append(warnings, low.Of(m.String()).String())
+		}
 	}
 	return obstacles, warnings
 }

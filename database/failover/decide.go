@@ -348,6 +348,10 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	add(free && incomplete, Obstacle{Reason: Incomplete, Site: replica})
 	add(free && !incomplete && v.restarted(replica), Obstacle{Reason: Restarted, Site: replica})
 	add(replica != "" && !v.answers(replica), Obstacle{Reason: ReplicaDown, Site: replica, Error: errorText(r.err)})
+	// The replica may not have replayed the record with these limits yet. Its promotion would shut it down there.
+	if low := r.Limits.Below(p.Limits, primary); low != nil && r.current {
+		add(true, Obstacle{Reason: Setting, Site: replica, Detail: low.Cause(), Remedy: low.Next()})
+	}
 	for _, site := range v.failover.Pair {
 		for _, m := range v.wrongSettings(site) {
 			add(true, Obstacle{Reason: Setting, Site: site, Detail: m.Text, Error: m.Error, Remedy: m.Remedy})

@@ -69,6 +69,16 @@ func TestDecide(t *testing.T) {
 	}{
 		{"in sync", func(*view) {}, "|"},
 		{"primary down", func(v *view) { v.lose(cityA) }, "claim city-b |"},
+		{"primary down, with higher limits", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityA, func(m *memberView) { m.Limits = database.Limits{200} })
+			v.edit(cityB, func(m *memberView) { m.Limits = database.Limits{100} })
+		}, "| setting"},
+		{"primary down, with lower limits", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityA, func(m *memberView) { m.Limits = database.Limits{100} })
+			v.edit(cityB, func(m *memberView) { m.Limits = database.Limits{200} })
+		}, "claim city-b |"},
 		{"silent for a minority", func(v *view) { v.silent(cityA, time.Hour, "b") }, "|"},
 		{"silent too briefly", func(v *view) { v.silent(cityA, 1900*time.Millisecond, "a", "b", "r") }, "|"},
 		{"silent for less than a long after", func(v *view) {

@@ -12,6 +12,7 @@ import (
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/supervise"
 )
 
 func (d *doctor) databases() {
@@ -21,6 +22,9 @@ func (d *doctor) databases() {
 		}
 		if d.Settings.Node.Roles.Probe || d.moves(db) {
 			d.start(db.Name, func(ctx context.Context) Finding { return d.onePrimary(ctx, db) })
+		}
+		if d.Settings.Node.Roles.Probe && len(db.Members) > 1 {
+			d.startAll(db.Name, func(ctx context.Context) []Finding { return d.sameLimits(ctx, db) })
 		}
 	}
 }
@@ -109,7 +113,7 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 	defer server.Close()
 	state, err := server.Read(ctx)
 	if state.Stopped != "" {
-		return []Finding{failed("it does not replicate: "+state.Stop().String(), db.Engine.ResumeAdvice)}, err
+		return []Finding{failed("it does not replicate: "+state.Stop().String(), db.Engine.Resume(state))}, err
 	}
 	found := []Finding{passed("is a %s", state.Role)}
 	if err != nil || len(db.Members) < 2 {
@@ -120,6 +124,31 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 		found = append(found, Finding{Result: Warning, Text: o.Cause(), Remedy: o.Next()})
 	}
 	return found, err
+}
+
+// sameLimits names each member that can't be the replica of another member. Any of them may become the primary.
+func (d *doctor) sameLimits(ctx context.Context, db database.Config) (found []Finding) {
+	members := slices.DeleteFunc(slices.Clone(db.Members), func(m database.Member) bool { return m.RestoreOnly })
+	states := make([]database.State, len(members))
+	ctx, cancel := context.WithTimeout(ctx, 2*d.Timeout) // the login, then the queries
+	defer cancel()
+	var reading supervise.WaitGroup
+	for i, m := range members {
+		reading.Go(ctx, func() {
+			server := database.NewServer(db.Engine, m.Monitor)
+			defer server.Close()
+			states[i], _ = server.Read(ctx) // the test of its account has the error
+		})
+	}
+	reading.Wait()
+	for i, m := range members {
+		for j, other := range members {
+			if low := states[i].Limits.Below(states[j].Limits, other.Site); low != nil {
+				found = append(found, Finding{Result: Warning, Text: low.Cause(), Remedy: low.Next()}.of("at "+string(m.Site)))
+			}
+		}
+	}
+	return found
 }
 
 // primary returns the index of the member that is the primary.
