@@ -74,3 +74,45 @@ func (p postgres) preallocateLog(site string, timeline int) {
 	}
 	p.t.Fatal("pg_wal does not begin with an empty segment")
 }
+
+// TestRebuildThatDoesNotStart repeats rebuilds whose result never runs. Only the former data must be kept.
+func TestRebuildThatDoesNotStart(t *testing.T) {
+	tier.System(t)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	const primary = "10.1.0.3:5432"
+	p.restartWith("remote", "max_locks_per_transaction = 128")
+	p.sql("remote", "SELECT pg_promote()")
+	p.sql("city-a", "SET synchronous_commit = local; INSERT INTO t DEFAULT VALUES")
+	for _, args := range []string{"--check " + primary, primary} {
+		script, out := p.startRebuild("city-a", args)
+		if err := script.How(); err == nil || !strings.Contains(out.String(), "max_locks_per_transaction = 128") {
+			t.Errorf("%s: found %v, expected the setting that is too low:\n%s", args, err, out)
+		}
+	}
+	if _, err := p.try("city-a", "ALTER SYSTEM SET max_locks_per_transaction = 128"); err != nil {
+		t.Errorf("the rebuild has stopped the server: %v", err)
+	}
+
+	for _, args := range []string{primary, primary, "--full " + primary, primary} {
+		script, out := p.startRebuild("city-a", args)
+		if err := script.How(); err != nil {
+			t.Fatalf("%v:\n%s", err, out)
+		}
+		start := p.command(p.programs+"postgres", "-D", "city-a", "-c", "listen_addresses=127.0.0.1", "-c", "max_wal_senders=1")
+		if err := p.network.hosts["city-a"].Do(start.Run); err == nil {
+			t.Fatal("the server has started")
+		}
+		if copies := p.copies("city-a"); len(copies) != 1 {
+			t.Fatalf("%s: found the copies %s, expected only that with the lost transaction:\n%s", args, copies, out)
+		}
+	}
+
+	// A copy that has served may have rows that a reverted primary lacks.
+	p.start("city-a")
+	p.killServer("city-a")
+	p.rebuild("city-a", "--full "+primary)
+	if copies := p.copies("city-a"); len(copies) != 2 {
+		t.Errorf("found the copies %s, expected another one", copies)
+	}
+}
