@@ -352,6 +352,9 @@ func (b *binlog) store(ctx context.Context) error {
 	}
 	if b.Inexact != nil {
 		reason, err := b.rules.broken(ctx, b.client)
+		if reason == "" && err == nil {
+			reason, err = b.changedSettings(ctx)
+		}
 		if err != nil {
 			return err
 		}

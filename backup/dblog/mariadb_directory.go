@@ -99,13 +99,18 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		return done, err
 	}
 	r.Base = base
+	var source mariaSettings
 	if files {
 		from, err = d.unpackFiles(ctx, base)
+		if err == nil {
+			source, err = filesSettings(d.files.Root)
+		}
 		r.Base = strings.NewReader("")
 	} else {
-		err = d.install(ctx)
+		source = dumpSettings(base)
+		err = d.install(ctx, source)
 	}
-	if err = cmp.Or(err, d.configure()); err != nil {
+	if err = cmp.Or(err, d.configure(source)); err != nil {
 		return done, fmt.Errorf("base backup: %w", err)
 	}
 	err = d.serve(ctx, func(server *mariaDB) (err error) {
@@ -142,17 +147,18 @@ func (d serverDirectory) asOwner(ctx context.Context, name string, args ...strin
 }
 
 // install creates the files of a server without databases.
-func (d serverDirectory) install(ctx context.Context) error {
-	return runProgram(d.asOwner(ctx, "mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir="+d.path, "--tmpdir="+d.path), nil)
+func (d serverDirectory) install(ctx context.Context, source mariaSettings) error {
+	args := []string{"--no-defaults", "--skip-test-db", "--skip-name-resolve", "--datadir=" + d.path, "--tmpdir=" + d.path}
+	return runProgram(d.asOwner(ctx, "mariadb-install-db", append(args, source.installOptions()...)...), nil)
 }
 
 // configure writes the settings.
-func (d serverDirectory) configure() error {
-	settings, err := d.files.ReadFile("backup-my.cnf") // the layout of the files, such as the page size
+func (d serverDirectory) configure(source mariaSettings) error {
+	layout, err := d.files.ReadFile("backup-my.cnf") // the layout of the files, such as the page size
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return d.files.put(restoredSettings, string(settings)+"\n[mysqld]"+isolated)
+	return d.files.put(restoredSettings, string(layout)+"\n[mysqld]\n"+source.String()+isolated)
 }
 
 // command returns the program and the arguments of the server.

@@ -29,6 +29,7 @@ type dump struct {
 	before, after bytes.Buffer // the definitions that the rows need, and the triggers, which must not fire for them
 	lockedRows    bytes.Buffer // of the tables that are locked
 	serverNeeds   []string     // the settings that it can't bring along
+	settings      mariaSettings
 }
 
 // mostLocked is the size in bytes of the MyISAM tables that a dump reads while writes to them wait.
@@ -380,7 +381,8 @@ func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", 
 
 func (d *dump) write(ctx context.Context, to io.Writer) error {
 	w := bufio.NewWriterSize(to, 1<<20) // it keeps the first error
-	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;\n%s\n%s", d.file, d.offset, d.before.Bytes(), loadSession)
+	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;", d.file, d.offset)
+	_, _ = fmt.Fprintf(w, "%s %s\n%s\n%s", settingsOfDump, strings.Join(d.settings, " "), d.before.Bytes(), loadSession)
 	_, _ = d.lockedRows.WriteTo(w)
 	if err := d.writeTables(ctx, w, false); err != nil {
 		return err

@@ -9,10 +9,12 @@ import (
 
 // Definitions and the log can depend on state of their server, which a dump must bring along.
 
-// extensions selects the statements that load the plugins in use, and the functions of libraries.
+// pluginsOfData are the types of plugins that a definition can need. The log may be the first to use one.
+const pluginsOfData = "('AUTHENTICATION', 'DATA TYPE', 'FUNCTION', 'FTPARSER', 'STORAGE ENGINE')"
+
+// extensions selects the statements that load those plugins.
 const extensions = `SELECT CONCAT('INSTALL PLUGIN IF NOT EXISTS ', plugin_name, ' SONAME ', QUOTE(plugin_library)) FROM information_schema.plugins
-WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND (plugin_type IN ('AUTHENTICATION', 'DATA TYPE', 'FUNCTION', 'FTPARSER')
-OR plugin_name IN (SELECT engine FROM information_schema.tables WHERE table_schema NOT IN ` + systemDatabases + `))`
+WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND plugin_type IN ` + pluginsOfData
 
 const libraryFunctions = `SELECT CONCAT('CREATE ', IF(type = 'aggregate', 'AGGREGATE ', ''), 'FUNCTION IF NOT EXISTS ', name, ' RETURNS ',
 ELT(ret + 1, 'STRING', 'REAL', 'INTEGER', 'STRING', 'DECIMAL'), ' SONAME ', QUOTE(dl)) FROM mysql.func`
@@ -37,6 +39,10 @@ func (d *dump) readServerState(ctx context.Context) error {
 		}
 	}
 	encrypted, err := list(ctx, d.snapshot, encryptedTables)
+	if err != nil {
+		return err
+	}
+	d.settings, err = readSettings(ctx, d.snapshot, pluginsOfDump)
 	if err != nil {
 		return err
 	}

@@ -78,6 +78,11 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 	if _, err := list(ctx, client, "SHOW ENGINE INNODB STATUS"); err != nil {
 		return nil, fmt.Errorf("mariadb-backup needs the privilege PROCESS: %w", err)
 	}
+	own, err := readSettings(ctx, client, pluginsOfFiles)
+	if err != nil {
+		return nil, err
+	}
+	first := bytes.NewReader(streamOfFile(settingsOfFiles, "[mysqld]\n"+own.String()))
 	running, cancel := context.WithCancelCause(ctx)
 	out, in := io.Pipe()
 	whole, messages := bufio.NewReaderSize(out, 1<<20), &backupMessages{}
@@ -87,7 +92,7 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 		return nil, err
 	}
 	var copying supervise.WaitGroup
-	b := &BaseBackup{Reader: whole, Position: position(stream, 0), stop: func() {
+	b := &BaseBackup{Reader: io.MultiReader(first, whole), Position: position(stream, 0), stop: func() {
 		cancel(nil)
 		_ = out.Close()
 		copying.Wait()

@@ -60,14 +60,20 @@ func (*mariaDB) inspect(dir string) (found Installation) {
 	return found
 }
 
-// filesElsewhere returns the options with which a server has files elsewhere than a restore puts them, and whether its binary
-// log is outside of the directory. The options are those of the usual files, so they count only if they name that directory.
-func filesElsewhere(defaults, dir string) (names []string, log bool) {
+// hostOptions returns the options in the output of mariadbd --print-defaults.
+func hostOptions(defaults string) map[string]string {
 	options := map[string]string{"datadir": "/var/lib/mysql"}
 	for _, option := range strings.Split(strings.ReplaceAll(defaults, "\n", " "), " --") {
 		name, value, _ := strings.Cut(strings.TrimSpace(option), "=")
 		options[strings.TrimPrefix(strings.ReplaceAll(name, "-", "_"), "loose_")] = value
 	}
+	return options
+}
+
+// filesElsewhere returns the options with which a server has files elsewhere than a restore puts them, and whether its binary
+// log is outside of the directory. The options are those of the usual files, so they count only if they name that directory.
+func filesElsewhere(defaults, dir string) (names []string, log bool) {
+	options := hostOptions(defaults)
 	resolve := func(path string) string {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, path)
@@ -123,11 +129,17 @@ var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algori
 func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	if d.Dump {
 		from, err := startOfDump(base)
+		d.Settings = dumpSettings(base).String()
 		return from, cmp.Or(err, write(d.Root, stagedDump, 0o600, base), d.put(layoutFile, ""))
 	}
 	if err := unpackStream(base, d.Root); err != nil {
 		return logPosition{}, err
 	}
+	source, err := filesSettings(d.Root)
+	if err != nil {
+		return logPosition{}, err
+	}
+	d.Settings = source.String()
 	layout, err := d.ReadFile(layoutFile)
 	err = cmp.Or(err, d.put(layoutFile, "[mysqld]\n"+strings.Join(layoutSetting.FindAllString(string(layout), -1), "")),
 		d.removeMatches("*/*.isl", "*master*.info", "*relay-log*.info")) // links to tables of the live server, and its primaries
@@ -149,7 +161,7 @@ func (d *staged) startMariaDB(ctx context.Context, account string, networked boo
 		"--skip-slave-start", "--event-scheduler=OFF", "--skip-symbolic-links", "--skip-strict-password-validation", maxAllowedPacket,
 		"--innodb-buffer-pool-size=256M",
 	}
-	return d.start(ctx, program{argv: append(argv, options...), networked: networked})
+	return d.start(ctx, program{argv: slices.Concat(argv, parseMariaSettings(d.Settings).options(), options), networked: networked})
 }
 
 func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
@@ -159,6 +171,7 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 	}
 	if d.Dump {
 		first.argv = []string{"mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--auth-root-socket-user=root", "--datadir=" + d.path, "--tmpdir=."}
+		first.argv = append(first.argv, parseMariaSettings(d.Settings).installOptions()...)
 	}
 	if err := d.run(ctx, first); err != nil {
 		return nil, err
@@ -180,6 +193,9 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 	_ = server.cmd.Process.Signal(syscall.SIGTERM)
 	if err = cmp.Or(server.wait(), err); err != nil { // a crash is the cause of other errors
 		return nil, cmp.Or(ctx.Err(), err)
+	}
+	if o.Present != "" {
+		warnings = append(warnings, parseMariaSettings(d.Settings).lackedByHost(outputOf(mariaDBServer(), "--print-defaults"), o.Present)...)
 	}
 	return warnings, d.removeMatches(stageFolder, "pharos-private.*")
 }

@@ -41,7 +41,7 @@ func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err er
 		return done, ErrNeedsDirectory
 	}
 	from, err := startOfDump(base)
-	if err = cmp.Or(err, installed("mariadb", "mariadb-binlog"), empty.checkEmpty(ctx)); err != nil {
+	if err = cmp.Or(err, installed("mariadb", "mariadb-binlog"), empty.checkEmpty(ctx, dumpSettings(base))); err != nil {
 		return done, err
 	}
 	r.Base = base
@@ -58,8 +58,8 @@ func installed(programs ...string) error {
 	return nil
 }
 
-// checkEmpty returns an error unless a dump can be loaded into the server.
-func (m *mariaDB) checkEmpty(ctx context.Context) error {
+// checkEmpty returns an error unless a dump with some settings can be loaded into the server.
+func (m *mariaDB) checkEmpty(ctx context.Context, wanted mariaSettings) error {
 	client, err := m.open()
 	if err != nil {
 		return err
@@ -78,13 +78,13 @@ func (m *mariaDB) checkEmpty(ctx context.Context) error {
 			return fmt.Errorf(check[1], strings.Join(found, ", "))
 		}
 	}
-	return nil
+	return checkSettings(ctx, client, wanted)
 }
 
 const (
 	// The transactions have the numbers of the former server, which this server may have used for others.
-	// InnoDB must accept all tables that it has accepted there.
-	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400, innodb_strict_mode = OFF;\n"
+	// The server must accept all tables and changes that it has accepted there.
+	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400, innodb_strict_mode = OFF, system_versioning_alter_history = KEEP;\n"
 	// The log can grant any role, which only an administrator of that role may do.
 	beforeLog = `
 SET NAMES utf8mb4;

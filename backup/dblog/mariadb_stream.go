@@ -10,10 +10,23 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strings"
 )
 
 const streamMagic = "XBSTCK01"
+
+// streamOfFile returns the chunks that mariadb-backup would write for a small file.
+func streamOfFile(name, content string) []byte {
+	order := binary.LittleEndian
+	head := func(kind string) []byte {
+		return append(order.AppendUint32([]byte(streamMagic+"\x00"+kind), uint32(len(name))), name...)
+	}
+	chunk := order.AppendUint64(head("P"), uint64(len(content)))
+	chunk = order.AppendUint64(chunk, 0) // the offset
+	chunk = order.AppendUint32(chunk, crc32.ChecksumIEEE([]byte(content)))
+	return slices.Concat(chunk, []byte(content), head("E"))
+}
 
 // unpacker reads the output of mariadb-backup, like mbstream --extract. A node runs no program on a base backup outside
 // of the sandbox of a drill, because the host that has made it may be hostile.

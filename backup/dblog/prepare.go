@@ -44,10 +44,11 @@ type stageNote struct {
 	Started bool   `json:"started,omitempty"`
 	Applied bool   `json:"applied,omitempty"`
 
+	Settings string `json:"settings,omitempty"` // with which a server can run the data
+
 	// PostgreSQL
 	Timeline  int32  `json:"timeline,omitempty"`   // of the base backup
 	CommitEnd uint64 `json:"commit_end,omitempty"` // the position behind the last commit
-	Settings  string `json:"settings,omitempty"`   // with which a server can run the data
 	// MariaDB
 	Dump    bool     `json:"dump,omitempty"`
 	Offsets []uint64 `json:"offsets,omitempty"` // at which each file of the log begins to count

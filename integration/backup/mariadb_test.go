@@ -19,8 +19,9 @@ import (
 
 type mariadb struct {
 	*server
-	id   int    // server-id
-	port uint16 // 0 for only a Unix socket
+	id      int      // server-id
+	port    uint16   // 0 for only a Unix socket
+	options []string // besides the usual ones
 }
 
 var mariadbs atomic.Int64
@@ -46,12 +47,15 @@ func createMariaDB(t *testing.T) *mariadb {
 
 func (m *mariadb) start() {
 	m.t.Helper()
+	usual := []string{
+		"--no-defaults", "--datadir=" + m.dir + "/data", "--socket=" + m.dir + "/sock", "--pid-file=" + m.dir + "/pid", "--tmpdir=" + m.dir,
+		"--skip-networking=" + strconv.FormatBool(m.port == 0), "--bind-address=127.0.0.1", "--port=" + strconv.Itoa(int(m.port)),
+		"--server-id=" + strconv.Itoa(m.id), "--log-bin=stock-bin", "--binlog-format=ROW", "--gtid-strict-mode", "--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M",
+	}
 	m.launch(func() error {
 		_, err := m.try("SELECT 1")
 		return err
-	}, "/usr/sbin/mariadbd", "--no-defaults", "--datadir="+m.dir+"/data", "--socket="+m.dir+"/sock", "--pid-file="+m.dir+"/pid", "--tmpdir="+m.dir,
-		"--skip-networking="+strconv.FormatBool(m.port == 0), "--bind-address=127.0.0.1", "--port="+strconv.Itoa(int(m.port)),
-		"--server-id="+strconv.Itoa(m.id), "--log-bin=stock-bin", "--binlog-format=ROW", "--gtid-strict-mode", "--innodb-buffer-pool-size=16M", "--innodb-log-file-size=8M")
+	}, "/usr/sbin/mariadbd", append(usual, m.options...)...)
 }
 
 func (m *mariadb) rotate() { m.sql("FLUSH BINARY LOGS") }

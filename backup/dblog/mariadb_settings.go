@@ -1,0 +1,185 @@
+package dblog
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/scloudstack/pharos/policy/words"
+)
+
+// The binary log has sql_mode and the character sets of each statement, but not the settings in this file. So each base
+// backup begins with them, and the servers of a restore get them as options.
+
+// mariaSettings are lines of an option file, such as "lower_case_table_names=1". Default values are left out.
+type mariaSettings []string
+
+// carriedVariables change the meaning of files, names or statements. Each has its default, as SELECT returns it.
+var carriedVariables = [][2]string{
+	{caseOfNames, "0"},
+	{"old_mode", "UTF8_IS_UTF8MB3"}, // the meaning of CHARSET utf8
+	// Tables that a statement creates.
+	{"default_storage_engine", "InnoDB"},
+	{"innodb_default_row_format", "dynamic"},
+	{"myisam_data_pointer_size", "6"},
+	{"mysql56_temporal_format", "1"},
+	// Full-text indexes.
+	{"ft_min_word_len", "4"},
+	{"ft_max_word_len", "84"},
+	{"ft_stopword_file", "(built-in)"},
+	{"innodb_ft_min_token_size", "3"},
+	{"innodb_ft_max_token_size", "84"},
+	{"innodb_ft_enable_stopword", "1"},
+	{"innodb_ft_server_stopword_table", ""},
+	// Generated columns and constraints.
+	{"div_precision_increment", "4"},
+	{"default_week_format", "0"},
+	{"default_regex_flags", ""},
+}
+
+const caseOfNames, loadPlugin = "lower_case_table_names", "plugin_load_add"
+
+// settingForm matches a line that names no path.
+var settingForm = regexp.MustCompile(`^(\w+=[\w,]*|` + loadPlugin + `=\w+\.so|innodb_ft_server_stopword_table=\w+/\w+)$`)
+
+// parseMariaSettings returns the settings in a text. It leaves out all others, because a base backup may be hostile.
+func parseMariaSettings(text string) (found mariaSettings) {
+	for line := range strings.FieldsSeq(text) {
+		name, value, _ := strings.Cut(line, "=")
+		carried := slices.ContainsFunc(carriedVariables, func(v [2]string) bool { return v[0] == name })
+		namesFile := name == "ft_stopword_file" && value != ""
+		if (carried || name == loadPlugin) && settingForm.MatchString(line) && !namesFile {
+			found = append(found, line)
+		}
+	}
+	return found
+}
+
+// String returns lines for the group [mysqld].
+func (s mariaSettings) String() string {
+	return strings.Join(slices.Concat(s, mariaSettings{""}), "\n")
+}
+
+// named returns the lines of one variable.
+func (s mariaSettings) named(name string) mariaSettings {
+	return slices.DeleteFunc(slices.Clone(s), func(line string) bool { return !strings.HasPrefix(line, name+"=") })
+}
+
+// without returns the lines that other settings lack.
+func (s mariaSettings) without(other mariaSettings) mariaSettings {
+	return slices.DeleteFunc(slices.Clone(s), func(line string) bool { return slices.Contains(other, line) })
+}
+
+// options returns arguments for a server.
+func (s mariaSettings) options() []string {
+	return words.Each(s, func(line string) string { return "--" + line })
+}
+
+// installOptions returns arguments for mariadb-install-db. The other settings don't concern the tables that it creates.
+func (s mariaSettings) installOptions() []string { return s.named(caseOfNames).options() }
+
+// lackedByHost returns a warning if the server of this host would not find the restored tables by their names.
+// defaults is the output of mariadbd --print-defaults, which counts only if it names that data directory.
+func (s mariaSettings) lackedByHost(defaults, dir string) []string {
+	host := hostOptions(defaults)
+	datadir, _ := filepath.EvalSymlinks(host["datadir"]) // it may not exist
+	value, set := host[caseOfNames]
+	if set && value == "" { // an option without a value
+		value = "1"
+	}
+	missing := s.named(caseOfNames).without(mariaSettings{caseOfNames + "=" + value})
+	if datadir != dir || len(missing) == 0 {
+		return nil
+	}
+	return []string{"the server of this host lacks " + missing[0] + ", so applications may not find their tables: add it to its configuration"}
+}
+
+// These conditions select the plugins that become settings. A dump installs its plugins by statements, which also
+// lasts in a server with another configuration. But no server starts without its default engine.
+const (
+	pluginsOfFiles = "plugin_type IN " + pluginsOfData + " OR plugin_name LIKE 'provider%'" // of compression
+	pluginsOfDump  = "plugin_name = @@GLOBAL.default_storage_engine"
+)
+
+// readSettings returns the settings of a server, with the plugins that a condition selects.
+func readSettings(ctx context.Context, s session, plugins string) (mariaSettings, error) {
+	var lines []string
+	columns := words.Each(carriedVariables, func(v [2]string) string { return "@@GLOBAL." + v[0] })
+	for row, err := range query(ctx, s, "SELECT "+strings.Join(columns, ", ")) {
+		if err != nil {
+			return nil, err
+		}
+		for i, v := range carriedVariables {
+			if row[i] != v[1] {
+				lines = append(lines, v[0]+"="+row[i])
+			}
+		}
+	}
+	libraries, err := list(ctx, s, `SELECT DISTINCT CONCAT('`+loadPlugin+`=', plugin_library) FROM information_schema.plugins
+WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND (`+plugins+`) ORDER BY 1`)
+	return parseMariaSettings(strings.Join(append(lines, libraries...), " ")), err
+}
+
+const (
+	// settingsOfDump begins the second line of a dump, and settingsOfFiles is the first file of a copy of files.
+	// Earlier base backups lack them.
+	settingsOfDump  = "\n-- Settings of the server:"
+	settingsOfFiles = "pharos-settings.cnf"
+)
+
+// dumpSettings returns the settings of a dump. It leaves all of the dump in the reader.
+func dumpSettings(dump *bufio.Reader) mariaSettings {
+	head, _ := dump.Peek(4096) // the next read has the error too
+	_, rest, _ := strings.Cut(string(head), settingsOfDump)
+	line, _, _ := strings.Cut(rest, "\n")
+	return parseMariaSettings(line)
+}
+
+// filesSettings returns the settings of the copy of files in a directory.
+func filesSettings(dir *os.Root) (mariaSettings, error) {
+	text, err := dir.ReadFile(settingsOfFiles)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	return parseMariaSettings(string(text)), err
+}
+
+// checkSettings returns an error unless a running server has the settings of a dump.
+func checkSettings(ctx context.Context, server session, wanted mariaSettings) error {
+	found, err := readSettings(ctx, server, pluginsOfDump)
+	if missing := wanted.without(found); err == nil && len(missing) > 0 {
+		return fmt.Errorf("the server lacks settings that the dump and its log need: start it with %s, or use --to", words.And(missing))
+	}
+	return err
+}
+
+// changedSettings returns the reason why the log no longer fits the last base backup, or "". It returns each change
+// once, because a new base backup follows an inexact log. The last settings are in a file: most changes need a restart.
+func (b *binlog) changedSettings(ctx context.Context) (string, error) {
+	now, err := readSettings(ctx, b.client, pluginsOfFiles)
+	if err != nil {
+		return "", err
+	}
+	file, server := b.Folder+".settings", serverOf(b.stream)+"\n"
+	last, _ := os.ReadFile(file) // it is missing before the first stream
+	if string(last) == server+now.String() {
+		return "", nil
+	}
+	if err := os.WriteFile(file, []byte(server+now.String()), 0o600); err != nil {
+		return "", err
+	}
+	text, sameServer := strings.CutPrefix(string(last), server)
+	if !sameServer { // its log needs a new base backup anyway
+		return "", nil
+	}
+	before := parseMariaSettings(text)
+	describe := func(s mariaSettings) string { return cmp.Or(words.And(s), "the defaults") }
+	return fmt.Sprintf("the settings of the server have changed from %s to %s", describe(before.without(now)), describe(now.without(before))), nil
+}

@@ -1,0 +1,37 @@
+package dblog
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestSettingsOfAHostileBackup(t *testing.T) {
+	const text = `[mysqld] lower_case_table_names=1 init_file=x plugin_load_add=/tmp/x.so plugin_load_add=../x.so general_log=1
+ft_stopword_file=/etc/shadow ft_stopword_file=ibdata1 ft_stopword_file= old_mode=A,B plugin_load_add=auth_ed25519.so`
+	dir, err := unpacked(t, string(streamOfFile(settingsOfFiles, text)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	root := must(os.OpenRoot(dir))
+	defer root.Close()
+	want := mariaSettings{"lower_case_table_names=1", "ft_stopword_file=", "old_mode=A,B", "plugin_load_add=auth_ed25519.so"}
+	if diff := cmp.Diff(want, must(filesSettings(root))); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestSettingsThatAHostLacks(t *testing.T) {
+	dir := must(filepath.EvalSymlinks(t.TempDir()))
+	for options, want := range map[string]int{
+		"--datadir=" + dir: 1,
+		"--datadir=" + dir + " --lower-case-table-names=1": 0,
+		"--datadir=/another/server":                        0,
+	} {
+		if got := (mariaSettings{"lower_case_table_names=1"}).lackedByHost("mariadbd would have been started with:\n"+options+" \n", dir); len(got) != want {
+			t.Errorf("%s: found %q, expected %d warnings", options, got, want)
+		}
+	}
+}
