@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/miekg/dns"
 
@@ -31,8 +30,6 @@ func (s *stream) Read(p []byte) (int, error) {
 
 var errStreamEnd = &handshakeError{http.ErrBodyNotAllowed} // any error
 
-func (s *stream) SetReadDeadline(time.Time) error { return nil }
-
 // FuzzAnswer reads HTTP answers: bounded, and the same whatever the pieces that
 // they come in.
 func FuzzAnswer(f *testing.F) {
@@ -55,7 +52,7 @@ func FuzzAnswer(f *testing.F) {
 			s := &stream{data: data, piece: piece}
 			r := newAnswerReader(s)
 			defer r.free()
-			a, err := r.answer(&http.Request{Method: http.MethodGet}, wanted, s)
+			a, err := r.answer(&http.Request{Method: http.MethodGet}, wanted)
 			if s.read > maxHeader+maxBody || len(a.body) > maxBody {
 				t.Errorf("read %d octets, %d of them body", s.read, len(a.body))
 			}

@@ -2,6 +2,7 @@ package probe
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -34,8 +35,6 @@ const (
 	// keepFor limits the use of a connection, and of a TLS session: clients open new connections and sessions, so checks
 	// must test that too.
 	keepFor = time.Minute
-	// drainFor is how long the rest of a body may take for its connection to be kept.
-	drainFor = 2 * time.Millisecond
 )
 
 // httpChecker asks over HTTP/1.1. It has its own small client, as net/http's
@@ -247,7 +246,7 @@ func (c *httpChecker) attempt(ctx context.Context, n int) result {
 type answer struct {
 	status   int
 	location string // of a redirect
-	body     []byte // its beginning, read only where a check looks at it
+	body     []byte // its beginning; nil unless the check has a pattern
 	keep     bool   // read to its end, and the connection may be used again
 }
 
@@ -342,7 +341,7 @@ func (c *httpChecker) exchange(conn *httpConn, h *hop) (a answer, started bool, 
 	r := newAnswerReader(conn.stream)
 	defer r.free()
 	if _, err = conn.stream.Write(h.request); err == nil {
-		a, err = r.answer(h.read, c.body != nil, conn)
+		a, err = r.answer(h.read, c.body != nil)
 	}
 	reusable := a.keep && h == c.first && c.h.KeepAlive
 	if err != nil || !reusable || !conn.free() {
@@ -376,9 +375,6 @@ func judgeHTTP(err error, name string) result {
 	}
 	return judge(err, name)
 }
-
-// deadliner is the part of a connection that draining a body needs.
-type deadliner interface{ SetReadDeadline(time.Time) error }
 
 // answerReader reads an answer, of bounded length.
 type answerReader struct {
@@ -419,9 +415,8 @@ func (r *answerReader) Read(p []byte) (int, error) {
 	return 0, err
 }
 
-// answer reads the answer to req: its body too where that is wanted; else only
-// as much of it as is there, so that the connection can be kept.
-func (r *answerReader) answer(req *http.Request, wanted bool, conn deadliner) (answer, error) {
+// answer reads the answer to req, with up to maxBody octets of its body. It returns these only if they are wanted.
+func (r *answerReader) answer(req *http.Request, wanted bool) (answer, error) {
 	var resp *http.Response
 	for interim := 0; ; interim++ {
 		var err error
@@ -446,45 +441,21 @@ func (r *answerReader) answer(req *http.Request, wanted bool, conn deadliner) (a
 		a.location = resp.Header.Get("Location")
 	}
 	r.left = max(0, maxBody-r.buf.Buffered())
-	whole := false
+	var body bytes.Buffer
+	sink := io.Discard
 	if wanted {
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
-		switch {
-		case err == nil, errors.Is(err, errTooLong):
-		case r.failed != nil:
-			return answer{}, r.failed
-		default:
-			return answer{}, malformed("%w", err)
-		}
-		a.body = body
-		whole = err == nil && len(body) < maxBody
+		sink = &body
 	}
-	if a.keep && !whole {
-		a.keep = resp.ContentLength <= maxBody && r.drain(resp.Body, conn)
+	// A server can fail after the header, and a path can lose only large packets.
+	n, err := io.Copy(sink, io.LimitReader(resp.Body, maxBody))
+	switch {
+	case err == nil, errors.Is(err, errTooLong):
+	case r.failed != nil:
+		return answer{}, r.failed
+	default:
+		return answer{}, malformed("%w", err)
 	}
-	a.keep = a.keep && r.buf.Buffered() == 0
+	whole := err == nil && n < maxBody
+	a.body, a.keep = body.Bytes(), a.keep && whole && r.buf.Buffered() == 0
 	return a, nil
-}
-
-// drain reads the rest of a body where that is at hand.
-func (r *answerReader) drain(body io.Reader, conn deadliner) bool {
-	if body == http.NoBody {
-		return true
-	}
-	deadline := false
-	var scratch [512]byte
-	for {
-		if !deadline && r.buf.Buffered() == 0 {
-			deadline = true
-			_ = conn.SetReadDeadline(time.Now().Add(drainFor))
-		}
-		_, err := body.Read(scratch[:])
-		if err == nil {
-			continue
-		}
-		if deadline && conn.SetReadDeadline(time.Time{}) != nil {
-			return false
-		}
-		return err == io.EOF
-	}
 }
