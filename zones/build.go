@@ -403,6 +403,7 @@ func (z *Zone) finish(pace *pacer) {
 				head = binary.BigEndian.AppendUint16(head, uint16(len(rdata)))
 				h.Write(head)
 				h.Write(rdata)
+				z.noteBinding(owner, s.Type, rdata)
 				pace.tick()
 				return true
 			})
@@ -410,4 +411,5 @@ func (z *Zone) finish(pace *pacer) {
 		return true
 	})
 	h.Sum(z.digest[:0])
+	slices.SortStableFunc(z.bindings, compareTargets)
 }

@@ -36,18 +36,19 @@ func (s Spec) Options(yield func()) Options {
 // Owner names, and the names inside the rdata of the types that RFC 4034 §6.2
 // lists, are in lower case; RRsets are in canonical order, without duplicates.
 type Zone struct {
-	name    string
-	apex    []byte // wire form, lower case
-	data    []byte // the nodes; see node.go
-	index   index
-	records int
-	serial  uint32
-	negTTL  uint32
-	digest  [32]byte
-	overlay *overlay // nil: no steered names
-	chain   *chain   // nil: not signed
-	edits   *edits   // nil: no records from entries
-	cut     bool     // a file of the zone does not end with a newline
+	name     string
+	apex     []byte // wire form, lower case
+	data     []byte // the nodes; see node.go
+	index    index
+	records  int
+	serial   uint32
+	negTTL   uint32
+	digest   [32]byte
+	bindings []Binding // sorted by their targets
+	overlay  *overlay  // nil: no steered names
+	chain    *chain    // nil: not signed
+	edits    *edits    // nil: no records from entries
+	cut      bool      // a file of the zone does not end with a newline
 }
 
 // Name returns the zone's name in canonical presentation form: "shop.example.".

@@ -44,7 +44,7 @@ func closestZone(zones map[string]bool, name string) (zone string, ok bool) {
 }
 
 // CheckZones compares the steered names with the loaded zones. It rejects a name with a CNAME
-// record, a name below a delegation, and a name whose HTTPS or SVCB records have address hints:
+// record, a name below a delegation, and a name for which HTTPS or SVCB records have address hints:
 // clients would use these instead of the steered addresses. It also rejects a signed zone whose records
 // for a configured zone below it are missing or wrong, and a name of dns.updates that can't have TXT records.
 //
@@ -60,6 +60,10 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 	errs, warns := s.checkSigning(byName)
 	textErrs, textWarns := s.checkTextNames(byName)
 	errs, warns = append(errs, textErrs...), append(warns, textWarns...)
+	for _, z := range byName {
+		hints, bypasses := s.checkBindings(z)
+		errs, warns = append(errs, hints...), append(warns, bypasses...)
+	}
 	for zone, names := range s.SteeredNames() {
 		z := byName[zone]
 		if z == nil {
@@ -72,9 +76,6 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 				errs = append(errs, finding{at, err.Error()})
 				continue
 			}
-			for _, hint := range CheckAddressHints(z, name) {
-				errs = append(errs, finding{at, hint.Headline()})
-			}
 			if len(steered.Hidden()) > 0 {
 				warns = append(warns, finding{at, fmt.Sprintf("%s is steered: its A and AAAA records in the zone %s are ignored", name, zone)})
 			}
@@ -85,6 +86,28 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 		return sortFindings(warns), sortFindings(errs)
 	}
 	return sortFindings(warns), nil
+}
+
+// checkBindings rejects the address hints for steered names in a zone, which need not be their own zone. It warns of
+// a record that sends the clients of a steered name to fixed addresses.
+func (s *Settings) checkBindings(z *zones.Zone) (errs, warns []finding) {
+	var last string // a name can have many records
+	for _, b := range z.Bindings() {
+		target, steered := s.steeredNames[b.Target]
+		if steered && b.Target != last {
+			errs = append(errs, words.Each(CheckAddressHints(z, b.Target), func(f policy.Fault) finding { return finding{target.at, f.Headline()} })...)
+		}
+		last = b.Target
+		owner, ofSteered := s.steeredNames[b.Owner]
+		if !ofSteered || steered {
+			continue
+		}
+		if fixed := b.Hints || len(z.Plain(b.Target).Addresses) > 0; fixed {
+			const text = "%s is steered, but its %s record sends clients to %s, whose addresses do not fail over: steer that name too, or use the target \".\""
+			warns = append(warns, finding{owner.at, fmt.Sprintf(text, b.Owner, b.Type, b.Target)})
+		}
+	}
+	return errs, warns
 }
 
 // checkWildcards warns of steered names that take the answers of a wildcard from other names, or
@@ -114,14 +137,18 @@ func (s *Settings) checkWildcards(z *zones.Zone, names []string) (warns []findin
 	return warns
 }
 
-// CheckAddressHints returns a fault for each steered name at which the zone has a record with address
+// CheckAddressHints returns a fault for each steered name for which a record of the zone has address
 // hints.
 func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
 	var faults []policy.Fault
 	for _, name := range names {
-		if typ := z.TypeWithAddressHint(name); typ != "" {
+		if b, found := z.HintFor(name); found {
+			record := fmt.Sprintf("its %s record", b.Type)
+			if b.Owner != name {
+				record = fmt.Sprintf("the %s record of %s", b.Type, b.Owner)
+			}
 			faults = append(faults, policy.Fault{
-				Title:  fmt.Sprintf("%s is steered, but its %s record in the zone %s has address hints", name, typ, z.Name()),
+				Title:  fmt.Sprintf("%s is steered, but %s in the zone %s has address hints", name, record, z.Name()),
 				Effect: "clients would use these instead: remove ipv4hint and ipv6hint",
 			})
 		}

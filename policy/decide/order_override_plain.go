@@ -187,7 +187,7 @@ func (s *State) describePlain(after *State, name string, p *policy.Preview) {
 		warn("%s will have no AAAA records (NODATA)", name)
 	}
 	if after.plainOverride(name) != nil && s.plainName(name).Hints {
-		warn("an HTTPS or SVCB record of %s has address hints, which some clients use instead: remove them from the zone file", name)
+		warn("an HTTPS or SVCB record has address hints for %s, which some clients use instead: remove them from the zone file", name)
 	}
 }
 

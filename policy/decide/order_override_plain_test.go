@@ -58,7 +58,7 @@ func TestOverrideOfAPlainName(t *testing.T) {
 		Warnings: []string{
 			"resolvers can keep the former answer of vpn.example. for its TTL of 1h",
 			"vpn.example. will have no AAAA records (NODATA)",
-			"an HTTPS or SVCB record of vpn.example. has address hints, which some clients use instead: remove them from the zone file",
+			"an HTTPS or SVCB record has address hints for vpn.example., which some clients use instead: remove them from the zone file",
 		},
 	}
 	if diff := cmp.Diff(want, p, cmpopts.IgnoreFields(p, "Entries"), cmpopts.EquateEmpty()); diff != "" {

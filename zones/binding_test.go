@@ -1,6 +1,10 @@
 package zones
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/miekg/dns"
+)
 
 func TestHasHint(t *testing.T) {
 	for text, want := range map[string]bool{
@@ -13,7 +17,9 @@ func TestHasHint(t *testing.T) {
 		"\x00\x01\x00\x00\x03\x00\x02\x01\xbb":                    false,
 		"\x00\x01\x00\x00\x01\xff\xff\x00\x04\x00\x04":            false,
 	} {
-		if got := hasAddressHint([]byte(text)); got != want {
+		var z Zone
+		z.noteBinding([]byte("\x01a\x00"), dns.TypeHTTPS, []byte(text))
+		if _, got := z.HintFor("a."); got != want {
 			t.Errorf("hasHint(%q) = %v, want %v", text, got, want)
 		}
 	}
