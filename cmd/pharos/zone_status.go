@@ -113,7 +113,7 @@ func (p *page) secondarySection(zones []serial.Status, now time.Time) {
 }
 
 func secondaryState(s serial.SecondaryStatus, now time.Time) cell {
-	if s.State == serial.InSync {
+	if s.Healthy() {
 		return cs(green, s.Text(now))
 	}
 	return cs(yellow, s.Text(now))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -38,6 +39,34 @@ func TestStatusNamesAWrongSecret(t *testing.T) {
 	n.StartSecondary(Knot, "10.0.7.1", key)
 	n.StartSecondary(Knot, "10.0.7.2", "wrong.key")
 	testkit.Eventually(t, showsStatus(c.Nodes[0], `(?s)\(file: 1\) on 3 of 3 nodes.*10.0.7.1 +\d+ +in sync.*10.0.7.2.*wrong TSIG signature.*Next: compare the secret in provider.key`))
+}
+
+// TestSecondaryThatRejectsNotify has one secondary that accepts NOTIFY from no node, and one that
+// accepts it only from a node that writes no versions.
+func TestSecondaryThatRejectsNotify(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	n := NewNetwork(t)
+	n.Write(map[string]string{"shop.zone": ZoneFile(1, "")})
+	notifyOnlyFrom := func(address, node string) {
+		config := fmt.Sprintf("zone:\n  name: %s\n  request-xfr: %s NOKEY\n  allow-notify: %s NOKEY\n", Zone, NodeC, node)
+		n.StartServer(NSD, address, config)
+	}
+	c := n.StartCluster(`dns:
+  secondaries:
+    provider: {addresses: [10.0.7.1, 10.0.7.2]}
+  zones: [{name: shop.example., file: shop.zone, secondaries: [provider]}]
+`)
+	notifyOnlyFrom("10.0.7.1", "10.0.9.9")
+	notifyOnlyFrom("10.0.7.2", NodeC)
+	testkit.Eventually(t, showsStatus(c.Nodes[0], `(?s)10.0.7.1 +\d+ +in sync, but it rejects NOTIFY.*10.0.7.2 +\d+ +in sync *\n.*Next: let 10.0.7.1 accept NOTIFY`))
+	testkit.Eventually(t, func() error {
+		out, err := c.Nodes[1].Run("alarm", "list")
+		if err == nil && (!strings.Contains(out, "10.0.7.1 rejects NOTIFY") || strings.Contains(out, "10.0.7.2")) {
+			err = fmt.Errorf("found\n%sexpected an alarm only about 10.0.7.1", out)
+		}
+		return err
+	})
 }
 
 // TestSingleNodeLosesItsDisk starts a node without a cluster again, with an empty data folder and a

@@ -14,7 +14,7 @@ func (s *state) secondaries() any {
 	var list []meterData
 	for _, server := range serial.Servers(s.Secondaries) {
 		m := meterData{Name: server.Name, Text: server.Address(), Value: string(server.State)}
-		if server.State != serial.InSync {
+		if !server.Healthy() {
 			m.Note = fmt.Sprintf("%d of %s in sync. %s: %s.", server.InSync, words.Count(server.Zones, "zone"), strings.TrimSuffix(server.Zone, "."), server.Text(s.now()))
 		}
 		if server.Overdue(s.now()) {

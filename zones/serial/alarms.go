@@ -1,6 +1,7 @@
 package serial
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +14,8 @@ import (
 // Times for which a secondary may be out of sync without an alarm.
 const (
 	alarmAfter    = 5 * time.Minute
-	criticalAfter = 10 * time.Second // if it may have the address of a site that is down
+	outdatedAfter = time.Minute      // if it has former addresses; BIND can need 15 s after the loss of a node
+	criticalAfter = 10 * time.Second // if this node may not replace those
 )
 
 // Alarms returns one alarm for each overdue secondary, however many zones it has. Only the writer of a
@@ -34,8 +36,12 @@ func Alarms(zones []Status, self policy.NodeID, now time.Time) (list []policy.Al
 			Remedy:  s.Advice,
 			Command: "pharos zone status " + zone,
 		}
-		if s.Remedy != "" {
-			a.Severity, a.Command = policy.Critical, s.Remedy
+		if s.RejectsNotify {
+			a.Title = fmt.Sprintf("secondary %s rejects NOTIFY", s.Address())
+			a.Reason, a.Effect = fmt.Sprintf("it accepts that of %s from no node", zone), "a failover reaches it only with its next refresh"
+		}
+		if s.Remedy != "" || s.Outdated {
+			a.Severity, a.Command = policy.Critical, cmp.Or(s.Remedy, a.Command)
 			a.Title = fmt.Sprintf("secondary %s may send clients to a site that is down", s.Address())
 		}
 		if s.State == Unknown {

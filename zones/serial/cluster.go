@@ -2,6 +2,7 @@ package serial
 
 import (
 	"math/bits"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -42,6 +43,19 @@ type Report struct {
 	NoQuorum    bool `json:"no_quorum,omitzero"`
 	// Zones has the zones with secondaries that the node serves, with the serial that it transfers, or 0.
 	Zones map[string]uint32 `json:"zones,omitzero"`
+	// Rejecting has the secondaries that reject a NOTIFY of the node, sorted.
+	Rejecting []netip.AddrPort `json:"rejecting,omitzero"`
+}
+
+// allRejected reports whether a secondary rejects a NOTIFY of each reachable node that serves a zone. It need not
+// accept all nodes: internal ones are often hidden.
+func (c Cluster) allRejected(zone string, secondary netip.AddrPort) bool {
+	for _, r := range c.Reports {
+		if _, serves := r.Zones[zone]; serves && !slices.Contains(r.Rejecting, secondary) {
+			return false
+		}
+	}
+	return true
 }
 
 // Writer returns the node that writes the versions of a zone, or "" if no node can. It is the first

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -202,7 +203,7 @@ func (s *source) identify() (c Content) {
 
 // step applies the rules to all zones, and returns their effects and the time until the next step.
 func (p *Publisher) step(v View) (map[string]Effects, time.Duration) {
-	own := Report{CannotStore: v.CannotStore, NoQuorum: !v.Cluster.Quorum, Zones: map[string]uint32{}}
+	own := Report{CannotStore: v.CannotStore, NoQuorum: !v.Cluster.Quorum, Zones: map[string]uint32{}, Rejecting: p.rejecting(v.Config)}
 	v.Cluster.Reports[v.Cluster.Self] = own
 	effects, now, wake := map[string]Effects{}, p.clock(), checkInterval
 	p.mu.Lock()
@@ -232,6 +233,19 @@ func (p *Publisher) step(v View) (map[string]Effects, time.Duration) {
 	}
 	p.names, p.cluster, p.config = slices.Sorted(maps.Keys(p.sources)), v.Cluster, v.Config
 	return effects, wake
+}
+
+// rejecting returns Report.Rejecting.
+func (p *Publisher) rejecting(cfg transfer.Config) (list []netip.AddrPort) {
+	for zone, providers := range cfg.Zones {
+		for _, s := range secondariesOf(providers) {
+			if !slices.Contains(list, s.Server) && p.primary.RejectsNotify(zone, s.Server) {
+				list = append(list, s.Server)
+			}
+		}
+	}
+	slices.SortFunc(list, netip.AddrPort.Compare)
+	return list
 }
 
 func secondariesOf(providers []*transfer.Secondary) (list []Secondary) {
@@ -375,6 +389,10 @@ func (p *Publisher) status(zone string) Status {
 		s := &st.Secondaries[i]
 		if failure, failed := p.primary.LastFailure(zone, s.Server.Addr()); failed && s.State != InSync {
 			s.Reason, s.Advice = failure.Reason.Text(), cmp.Or(p.advice(zone, s.Secondary, failure.Reason), s.Advice)
+		}
+		if s.State == InSync && p.primary.RejectsNotify(zone, s.Server) && p.cluster.allRejected(zone, s.Server) {
+			s.RejectsNotify = true
+			s.Advice = fmt.Sprintf("let %s accept NOTIFY from the source addresses of the nodes, which its log shows", s.Address())
 		}
 	}
 	return st

@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/zones"
 )
 
 // Status is the state of a zone with secondaries, as one node sees it.
@@ -41,6 +42,9 @@ type SecondaryStatus struct {
 	Checked time.Time `json:"checked,omitzero" doc:"time of the last query"`
 	Reason  string    `json:"reason,omitzero" doc:"why it is not in sync, if that is known"`
 	Advice  string    `json:"advice,omitzero" doc:"next step"`
+	// Outdated and RejectsNotify tell that a failover has not reached the secondary, or would not.
+	Outdated      bool `json:"outdated,omitzero" doc:"its version is from before the last change of a steered address"`
+	RejectsNotify bool `json:"rejects_notify,omitzero" doc:"it is in sync, but accepts NOTIFY from no node"`
 	// Remedy is only set while the secondary may have the address of a site that is down.
 	Remedy string `json:"remedy,omitzero" doc:"the command that lets this node replace the addresses of the secondary, if it lacks quorum for that"`
 }
@@ -55,18 +59,30 @@ func (s Secondary) Address() string {
 
 // Text returns the state with its duration and reason: "behind for 6m: it answers SERVFAIL".
 func (s SecondaryStatus) Text(now time.Time) string {
+	if s.RejectsNotify {
+		return string(s.State) + ", but it rejects NOTIFY"
+	}
 	if s.Since.IsZero() {
 		return string(s.State)
 	}
 	return fmt.Sprintf("%s for %s%s", s.State, words.Age(now.Sub(s.Since)), words.Prefix(": ", s.Reason))
 }
 
-// Overdue reports whether the secondary has not been in sync for five minutes, or has needed a remedy for
-// ten seconds.
+// Healthy reports whether the secondary is in sync, and would follow a failover.
+func (s SecondaryStatus) Healthy() bool { return s.State == InSync && !s.RejectsNotify }
+
+// Overdue reports whether the secondary needs an alarm. That takes less time if it has former addresses.
 func (s SecondaryStatus) Overdue(now time.Time) bool {
-	lag := now.Sub(s.Since)
-	remedyOverdue := s.Remedy != "" && lag >= criticalAfter
-	return !s.Since.IsZero() && (lag >= alarmAfter || remedyOverdue)
+	limit := alarmAfter
+	switch {
+	case s.RejectsNotify:
+		return true
+	case s.Remedy != "":
+		limit = criticalAfter
+	case s.Outdated:
+		limit = outdatedAfter
+	}
+	return !s.Since.IsZero() && now.Sub(s.Since) >= limit
 }
 
 // status returns the state of the zone after the last step.
@@ -77,7 +93,11 @@ func (z *Zone) status(c Cluster) Status {
 			s.Nodes = append(s.Nodes, node)
 		}
 	}
-	s.Secondaries = words.Each(z.secondaries, func(sec *secondary) SecondaryStatus { return z.withQuorum(c, sec.status(z.newest)) })
+	s.Secondaries = words.Each(z.secondaries, func(sec *secondary) SecondaryStatus {
+		st := sec.status(z.newest)
+		st.Outdated = st.State == Behind && z.moved != 0 && zones.HigherSerial(z.moved, st.Serial)
+		return z.withQuorum(c, st)
+	})
 	return s
 }
 
@@ -115,26 +135,32 @@ func (s *secondary) status(newest Version) SecondaryStatus {
 	return st
 }
 
-// worseThan reports whether s, which is not in sync, is more urgent than another state.
+// worseThan reports whether s, which is not healthy, is more urgent than another state.
 func (s SecondaryStatus) worseThan(other SecondaryStatus) bool {
 	if (s.Remedy == "") != (other.Remedy == "") {
 		return s.Remedy != ""
+	}
+	if s.Outdated != other.Outdated {
+		return s.Outdated
+	}
+	if s.RejectsNotify != other.RejectsNotify { // it has an alarm at once, and each other zone will be affected
+		return s.RejectsNotify
 	}
 	return other.Since.IsZero() || s.Since.Before(other.Since)
 }
 
 // Server is a secondary with all its zones.
 type Server struct {
-	Zone            string // the most urgent zone that is not in sync, or the first zone
+	Zone            string // the most urgent zone that is not healthy, or the first zone
 	SecondaryStatus        // for that zone
 	Zones, InSync   int
 }
 
 // Servers groups the states of zones by their secondaries, which are sorted.
-func Servers(zones []Status) []Server {
+func Servers(all []Status) []Server {
 	var list []Server
 	index := map[netip.AddrPort]int{}
-	for _, z := range zones {
+	for _, z := range all {
 		for _, s := range z.Secondaries {
 			i, listed := index[s.Server]
 			if !listed {
@@ -145,7 +171,8 @@ func Servers(zones []Status) []Server {
 			server.Zones++
 			if s.State == InSync {
 				server.InSync++
-			} else if s.worseThan(server.SecondaryStatus) {
+			}
+			if !s.Healthy() && s.worseThan(server.SecondaryStatus) {
 				server.Zone, server.SecondaryStatus = z.Zone, s
 			}
 		}

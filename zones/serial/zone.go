@@ -20,6 +20,7 @@ type Zone struct {
 	name        string
 	secondaries []*secondary
 	newest      Version // at the last step
+	moved       uint32  // the first serial with the addresses of newest; 0 if they have not changed since the start
 	proposed    Version // the last version that this node tried to store
 	proposedAt  time.Time
 	storing     bool          // the disk has not answered for proposed yet
@@ -60,6 +61,9 @@ func (z *Zone) Step(c Cluster, newest Version, own Content, now time.Time) Effec
 		fx.Serial-- // secondaries ask another node
 	}
 	changed := newest.Number != z.newest.Number
+	if z.newest.Number != 0 && newest.Answers != z.newest.Answers {
+		z.moved = newest.Serial()
+	}
 	z.newest = newest
 	z.followOrders(c, own, now)
 	z.frozen = !c.Quorum && z.bids(c) == 0

@@ -273,3 +273,15 @@ func TestAlarm(t *testing.T) {
 		}
 	}
 }
+
+func TestAlarmAboutFormerAddresses(t *testing.T) {
+	for answers, want := range map[uint64]int{7: 0, 8: 1} {
+		z, c := zoneWith(100), clusterOf("a1")
+		z.Step(c, Version{Number: 100, Digest: x, Answers: 7}, Content{Digest: x, FileSerial: 1, Answers: 7}, noon)
+		z.Step(c, Version{Number: 104, Digest: y, Answers: answers}, Content{Digest: y, FileSerial: 1, Answers: answers}, noon)
+		found := Alarms([]Status{z.status(c)}, "a1", noon.Add(outdatedAfter))
+		if len(found) != want || want > 0 && found[0].Severity != policy.Critical {
+			t.Errorf("with the addresses %d after 7: found %+v, expected %d critical alarms", answers, found, want)
+		}
+	}
+}

@@ -35,6 +35,8 @@ type notice struct {
 	version   *version // to announce; nil if there is none
 	attempts  int      // left for version
 	running   bool     // a goroutine sends messages, or waits for the end of the interval
+	answered  bool     // any message has got an answer
+	rejected  bool     // the last answer was an error
 }
 
 // setSecondaries keeps the state of the addresses that stay.
@@ -77,7 +79,8 @@ func (p *Primary) Notify(name string) {
 }
 
 // Observed reports the serial that a secondary answers with. One that is behind gets another NOTIFY:
-// after an outage, it would otherwise keep old addresses until its refresh timer ends.
+// after an outage, it would otherwise keep old addresses until its refresh timer ends. So does one
+// that has not accepted any: that must be known before a failover.
 func (p *Primary) Observed(name string, secondary netip.AddrPort, serial uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,10 +92,22 @@ func (p *Primary) Observed(name string, secondary netip.AddrPort, serial uint32)
 		z.forgetOutdatedFailure(secondary.Addr())
 	}
 	n := z.notices[secondary]
-	if n != nil && !n.running && n.version != nil && zones.HigherSerial(n.version.serial, serial) && n.secondary.accepts(n.secondary.Key) {
+	if n == nil || n.running || n.version == nil {
+		return
+	}
+	needed := zones.HigherSerial(n.version.serial, serial) || !n.answered || n.rejected
+	if needed && n.secondary.accepts(n.secondary.Key) {
 		n.attempts = 1
 		p.start(target{name, secondary, n})
 	}
+}
+
+// RejectsNotify reports whether a secondary has answered the last NOTIFY of a zone with an error.
+func (p *Primary) RejectsNotify(name string, secondary netip.AddrPort) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	z := p.zones[name]
+	return z != nil && z.notices[secondary] != nil && z.notices[secondary].rejected
 }
 
 // start has Run send the messages for a target, unless it does so already. The caller holds mu.
@@ -176,6 +191,7 @@ func (p *Primary) notified(t target, serial uint32, rcode int) {
 	if n := t.notice; n.version != nil && n.version.serial == serial {
 		n.attempts = 0
 	}
+	t.notice.answered, t.notice.rejected = true, rcode != dns.RcodeSuccess
 	p.mu.Unlock()
 	switch last, failed := p.LastFailure(t.zone, t.address.Addr()); {
 	case rcode != dns.RcodeSuccess && !failed:
