@@ -84,8 +84,10 @@ func (c Clone) copyDisks(ctx context.Context, h *Hypervisor, holder *libvirtxml.
 	if err := h.startPaused(holder); err != nil {
 		return err
 	}
+	var reader string // it need not be on disk: this machine is never started without the command
 	for supervise.Sleep(ctx, watchInterval) {
-		state, err := export.Copy(h, c.Name, CopyOptions{Volumes: volumes, Start: true, Fenced: true})
+		state, err := export.Copy(h, c.Name, CopyOptions{Volumes: volumes, Start: true, Fenced: true, Reader: reader})
+		reader = cmp.Or(state.Reader, reader)
 		c.Progress(state)
 		switch {
 		case err != nil:
