@@ -31,6 +31,10 @@ func (b *bucket) checkKey(ctx context.Context, key string, size int64) error {
 		{path.Clean(rooted) != rooted, "//x", `empty folder, "." or ".." in it`},
 		{strings.Contains(key, `\`), `\x`, "backslash in it"},
 		{strings.HasSuffix(key, "/") && size > 0, "/", `content if it ends with "/"`},
+		// Servers keep their own data in such folders, and leave them out of listings.
+		{strings.Contains(key, ".versions/"), ".versions/x", `folder that ends with ".versions"`},
+		{strings.Contains(rooted, "/.uploads/"), "/.uploads/x", `folder ".uploads"`},
+		{strings.Contains(rooted, "/.sgwtmp/"), "/.sgwtmp/x", `folder ".sgwtmp"`},
 	} {
 		if !odd.applies {
 			continue

@@ -74,6 +74,7 @@ func TestDifficultKeys(t *testing.T) {
 	source := Place{exact{storetest.OpenDir(t, t.TempDir())}, "data/"}
 	for _, key := range []string{
 		"caf\u00e9", "cafe\u0301", "a/b", "a//b", "x//y", "/a", "a/", "a b+c%20&d?e#f", "\x01", "\x7f\n", "\xff", "\\", "...", "a/./b", "a/../b",
+		"report.versions/1", "app/.uploads/a", "app/.sgwtmp/a",
 		strings.Repeat("d/", 509) + "x", // 1,024 bytes with the folder
 		strings.Repeat("n", 255), strings.Repeat("n", 256), strings.Repeat("\u20ac", 300), "\U0001f600",
 	} {
