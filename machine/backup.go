@@ -180,7 +180,7 @@ func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
 	}
 	presence, err := b.machine.presence()
 	state, err2 := b.machine.State()
-	saved, err3 := b.machine.hasSavedState()
+	saved, err3 := b.machine.Saved()
 	if err = cmp.Or(err, err2, err3); err != nil {
 		return nil, "", err
 	}
@@ -197,7 +197,7 @@ func (b *backup) activate() (live *libvirtxml.Domain, cause Reason, err error) {
 		return nil, "", err
 	}
 	if state == ShutOff {
-		if cause, err = b.workspace().offCause(b.machine); err == nil {
+		if cause, err = b.workspace().offCause(b.machine, saved); err == nil {
 			err = b.machine.startForBackup(b.SkipDisks)
 		}
 		b.started = err == nil

@@ -40,14 +40,16 @@ func (m Machine) startForBackup(skip []string) error {
 	return nil
 }
 
-// offCause returns PoweredOff if the guest of a machine that is shut off was not shut down, or else "". The end of a
+// offCause returns the reason why the guest of a machine that is shut off was not shut down, or "". The end of a
 // process for a backup replaces libvirt's reason, so a file keeps the result for the next backup.
-func (w workspace) offCause(m Machine) (cause Reason, err error) {
+func (w workspace) offCause(m Machine, saved bool) (cause Reason, err error) {
 	shutDown, crashed, destroyed, err := m.lastEnd()
 	if err != nil {
 		return "", err
 	}
 	switch former, unread := os.ReadFile(w.offNote()); {
+	case saved:
+		cause = NotRunning
 	case shutDown:
 	case crashed, destroyed && unread != nil:
 		cause = PoweredOff

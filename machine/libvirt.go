@@ -208,9 +208,16 @@ func (m Machine) volumePath(pool, name string) (string, error) {
 	return m.rpc.StorageVolGetPath(v)
 }
 
-func (m Machine) hasSavedState() (bool, error) {
-	has, err := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
-	return has != 0, err
+// Saved reports whether the memory of a machine that is shut off is in a file, with the writes that its guest has not
+// flushed. libvirt forgets a 'virsh save' when it restarts, and at the next start of the machine.
+func (m Machine) Saved() (bool, error) {
+	managed, err := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
+	if err != nil || managed != 0 {
+		return managed != 0, err
+	}
+	state, reason, err := m.rpc.DomainGetState(m.domain, 0)
+	off := libvirt.DomainState(state) == libvirt.DomainShutoff
+	return off && libvirt.DomainShutoffReason(reason) == libvirt.DomainShutoffSaved, err
 }
 
 // startPaused starts the machine once with another definition. It ends with the connection.

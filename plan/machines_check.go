@@ -58,10 +58,16 @@ func (m *machines) sourceObstacle(ctx context.Context, s *Restore, h hosts, all 
 		return words.NewObstacle(cause, fmt.Sprintf("run pharos replication reverse %s --from %s", d.Name, s.Guest.Site)), true
 	case now.Transient:
 		return words.NewObstacle("it is transient, so a shutdown would remove it", "run virsh define on "+now.Node), true
+	case now.Saved:
+		return words.NewObstacle(savedText(now), "run virsh start or virsh restore there, so that its guest can shut down"), true
 	case now.State != machine.Running && now.State != machine.ShutOff:
 		return words.NewObstacle(fmt.Sprintf("it is %s on %s, so it can't shut down", now.State, now.Node), "resume it or end it with virsh"), true
 	}
 	return words.Obstacle{}, false
+}
+
+func savedText(s fencer.Status) string {
+	return "its memory is saved on " + s.Node + ", and can have writes that its disks lack"
 }
 
 // shortages returns the obstacles of machines that fit their hypervisor alone, but not together.

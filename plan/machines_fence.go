@@ -202,6 +202,9 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 			s.Guest.Fence = fencer.Shutdown
 		}
 		reason := h.pending(m.run.ID, s.Guest.Fence)
+		if now := h.current(); now.Saved && m.run.Planned() { // since the step check
+			reason = words.Plain(s.Dataset + ": " + savedText(now))
+		}
 		if lost := h.missing(s); lost != "" && m.run.Planned() { // its last recovery point can't be made
 			reason = words.Plain(lost)
 		} else {

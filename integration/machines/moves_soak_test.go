@@ -58,6 +58,20 @@ func TestSoakRollbackOfMachines(t *testing.T) {
 	}
 }
 
+// TestSoakSavedMachine saves the memory of a guest in both ways. A planned run would lose the writes in it.
+func TestSoakSavedMachine(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
+	s := newTwoSites(t, "5m", "web-1")
+	hv, file := s.city.hv, s.city.hv.Dir+"/memory"
+	for _, commands := range [][2][]string{{{"managedsave", "web-1"}, {"start", "web-1"}}, {{"save", "web-1", file}, {"restore", file}}} {
+		s.remote.await("switchover shop --dry-run", "No obstacles")
+		hv.Virsh(commands[0]...)
+		s.remote.await("switchover shop --dry-run", "its memory is saved on hv-a1")
+		s.remote.expect(1, "switchover shop --reason test", "its memory is saved on hv-a1")
+		hv.Virsh(commands[1]...)
+	}
+}
+
 // TestSoakFirmwareObstacle has a build of UEFI that the target can neither use nor replace. No request of a customer may fail.
 func TestSoakFirmwareObstacle(t *testing.T) {
 	tier.Soak(t, 3*time.Minute)

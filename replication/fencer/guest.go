@@ -43,6 +43,7 @@ type found struct {
 	origin     machine.Origin
 	persistent bool
 	autostart  bool
+	saved      bool
 	namesake   bool // see Status
 }
 
@@ -90,7 +91,7 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 			m = after
 		}
 	}
-	s.State, s.Transient = m.state, !m.persistent
+	s.State, s.Transient, s.Saved = m.state, !m.persistent, m.saved
 	// A pause of another program, such as that of a migration, can end at any time.
 	pausedHere := m.Instance() == g.journal.Fence.Paused
 	keptPaused := g.order.Do == Pause || s.Replaced.Run != ""
@@ -129,10 +130,11 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	if !g.belongs(m.origin) {
 		return found{state: Absent, namesake: m.Instance() > 0 && m.origin == machine.Origin{}}, nil
 	}
-	var errs [3]error
+	var errs [4]error
 	m.state, errs[0] = m.State()
 	m.persistent, errs[1] = m.Persistent()
 	m.autostart, errs[2] = m.Autostart()
+	m.saved, errs[3] = m.Saved()
 	if m.state == machine.Paused && m.StartedForBackup() {
 		m.state = machine.ShutOff
 	}
