@@ -95,12 +95,21 @@ func (q Request) forReplicas() string {
 // another restore returns to the state before.
 func (r *Run) reverse() Request {
 	if r.inPlace() {
-		return Request{Kind: Failover, Plan: r.Plan, Dataset: r.Dataset, Reason: "return", At: r.Started.Truncate(time.Second)}
+		return Request{Kind: Failover, Plan: r.Plan, Dataset: r.Dataset, Reason: "return", At: r.lastWrite()}
 	}
 	if r.Database != "" {
 		return Request{Kind: Switchover, Database: r.Database, Site: r.From[0], Reason: "return"}
 	}
 	return Request{Kind: r.opposite(), Plan: r.Plan, Reason: "return"}
+}
+
+// lastWrite returns a whole second after all writes that a restore in place has replaced, or its start if it has not
+// passed the fence. Applications write while it waits for its confirmation.
+func (r *Run) lastWrite() time.Time {
+	if fence := r.record(StepFence); fence != nil && !fence.Ended.IsZero() {
+		return fence.Ended.Truncate(time.Second).Add(time.Second)
+	}
+	return r.Started.Truncate(time.Second)
 }
 
 // back returns the command that moves the services back. Databases can return without loss only after the step protect,

@@ -389,6 +389,15 @@ func TestCommandsKeepTheTime(t *testing.T) {
 	}
 }
 
+func TestReturnFromARestoreKeepsTheWritesBeforeItsFence(t *testing.T) {
+	started := time.Date(2026, 12, 17, 10, 55, 0, 0, time.UTC)
+	run := Run{Request: Request{Plan: "repair", Kind: Failover, At: started.Add(-time.Hour)}, From: []policy.SiteID{"a"}, To: "a", Started: started}
+	run.Steps = []StepRecord{{Step: StepFence, Result: "ok", Ended: started.Add(4300 * time.Millisecond)}}
+	if found, want := run.back(), `--at "2026-12-17 10:55:05"`; !strings.Contains(found, want) {
+		t.Errorf("found %s, expected %s", found, want)
+	}
+}
+
 func TestRepairUnderRunningApplications(t *testing.T) {
 	var texts []string
 	unstopped := func(w *world) {
