@@ -118,9 +118,9 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 		list = append(list, s.unhealthy(status)...)
 	}
 	if s.run.Planned() {
-		list = append(list, s.laterObstacles(ctx, status)...)
+		list = append(list, s.laterObstacles(status)...)
 	}
-	list = append(list, s.overridden(status)...)
+	list = slices.Concat(list, s.closedBalancers(ctx), s.overridden(status))
 	if len(s.otherAnswers(status)) == 0 {
 		return list
 	}
@@ -155,14 +155,25 @@ func (s checkStep) rejectedOrder(err error) words.Obstacle {
 	return words.NewObstacle(err.Error(), "repair the endpoints, or change the rule in the section safety and run pharos reload")
 }
 
-// laterObstacles returns the reasons for which the steps start and redirect would wait forever.
-func (s checkStep) laterObstacles(ctx context.Context, status policy.Status) []words.Obstacle {
-	var list []words.Obstacle
-	if len(s.work(StepStart).actions) == 0 {
-		for _, refused := range s.refusedBalancers(ctx) {
-			list = append(list, words.NewObstacle(refused, "start that load balancer"))
-		}
+// closedBalancers returns the reasons for which the step start would wait forever.
+func (s checkStep) closedBalancers(ctx context.Context) []words.Obstacle {
+	if len(s.work(StepStart).actions) > 0 {
+		return nil
 	}
+	refused, servesAll := s.tryBalancers(ctx)
+	remedy := "start that load balancer"
+	if !s.run.Planned() {
+		if servesAll { // that is enough for a rescue
+			return nil
+		}
+		remedy += ", or the step start waits. If it needs its database to start, skip that step with pharos plan resume --skip"
+	}
+	return words.Each(refused, func(text string) words.Obstacle { return words.NewObstacle(text, remedy) })
+}
+
+// laterObstacles returns the reasons for which the step redirect would wait forever.
+func (s checkStep) laterObstacles(status policy.Status) []words.Obstacle {
+	var list []words.Obstacle
 	for _, m := range status.Members {
 		compared := m.Reachable && !m.Exposed && !m.WaitingForPeers
 		differs := !m.SameAnswers && !m.SameConfig
