@@ -83,6 +83,44 @@ func TestQuestionOfAFailoverWarns(t *testing.T) {
 	}
 }
 
+// TestConfirmationEndsWhenItsMemberAnswers lets the source return and fail again while a failover waits in the step start.
+func TestConfirmationEndsWhenItsMemberAnswers(t *testing.T) {
+	for _, returns := range []bool{false, true} {
+		simulate(t, schedule{engine: database.MariaDB}, func(w *world) { w.plan.Start = Hook{} }, func(ctx context.Context, w *world) {
+			lose, q := withoutPower("city-a", "city-b"), failoverToRemote
+			q.DataLoss = true
+			time.Sleep(time.Second)
+			lose(ctx, w)
+			time.Sleep(voteExpiry + time.Second)
+			run := w.confirmed(ctx, q)
+			run = w.await(ctx, run.ID, func(r Run) bool { return r.Step == StepStart })
+			if text := strings.Join(run.Confirmed[0].Warnings, "\n"); !strings.Contains(text, "or the step start waits") {
+				t.Errorf("found the warnings %q, expected one about the step start", text)
+			}
+			if returns {
+				w.locked(w.repair)
+				time.Sleep(10 * time.Second)
+				lose(ctx, w)
+				time.Sleep(voteExpiry + time.Second)
+			}
+			w.locked(func() { w.sites["remote"].balancer = true })
+			run = w.await(ctx, run.ID, func(r Run) bool { return r.Question != nil || !r.Promoting.IsZero() })
+			if asks := run.Question != nil && run.Promoting.IsZero(); asks != returns {
+				t.Errorf("the source returns: %t; found the question %+v in the step %s", returns, run.Question, run.Step)
+			} else if asks {
+				if loss := run.Question.Losses[0]; !loss.Since.After(run.Confirmed[0].At) {
+					t.Errorf("found the loss %+v, expected that of the second outage", loss)
+				}
+				w.locked(func() { w.accepted = append(w.accepted, run.Question.Losses...) })
+				w.reply(ctx, run.ID, "confirm", anyQuestion)
+			}
+			if run = w.await(ctx, run.ID, func(r Run) bool { return !r.Moved.IsZero() }); run.Moved.IsZero() {
+				t.Errorf("the source returns: %t; the run is %s in the step %s", returns, run.State, run.Step)
+			}
+		})
+	}
+}
+
 // TestRollbackBesideAnUnknownTarget aborts a failover after its owner was cut off with the target.
 func TestRollbackBesideAnUnknownTarget(t *testing.T) {
 	for _, reachable := range []bool{true, false} {
