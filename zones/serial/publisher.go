@@ -390,7 +390,8 @@ func (p *Publisher) status(zone string) Status {
 		if failure, failed := p.primary.LastFailure(zone, s.Server.Addr()); failed && s.State != InSync {
 			s.Reason, s.Advice = failure.Reason.Text(), cmp.Or(p.advice(zone, s.Secondary, failure.Reason), s.Advice)
 		}
-		if s.State == InSync && p.primary.RejectsNotify(zone, s.Server) && p.cluster.allRejected(zone, s.Server) {
+		answers := s.State == InSync || s.State == Behind
+		if answers && p.primary.RejectsNotify(zone, s.Server) && p.cluster.allRejected(zone, s.Server) {
 			s.RejectsNotify = true
 			s.Advice = fmt.Sprintf("let %s accept NOTIFY from the source addresses of the nodes, which its log shows", s.Address())
 		}

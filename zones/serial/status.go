@@ -44,7 +44,7 @@ type SecondaryStatus struct {
 	Advice  string    `json:"advice,omitzero" doc:"next step"`
 	// Outdated and RejectsNotify tell that a failover has not reached the secondary, or would not.
 	Outdated      bool `json:"outdated,omitzero" doc:"its version is from before the last change of a steered address"`
-	RejectsNotify bool `json:"rejects_notify,omitzero" doc:"it is in sync, but accepts NOTIFY from no node"`
+	RejectsNotify bool `json:"rejects_notify,omitzero" doc:"it answers queries, but accepts NOTIFY from no node"`
 	// Remedy is only set while the secondary may have the address of a site that is down.
 	Remedy string `json:"remedy,omitzero" doc:"the command that lets this node replace the addresses of the secondary, if it lacks quorum for that"`
 }
@@ -59,7 +59,7 @@ func (s Secondary) Address() string {
 
 // Text returns the state with its duration and reason: "behind for 6m: it answers SERVFAIL".
 func (s SecondaryStatus) Text(now time.Time) string {
-	if s.RejectsNotify {
+	if s.RejectsNotify && s.State == InSync {
 		return string(s.State) + ", but it rejects NOTIFY"
 	}
 	if s.Since.IsZero() {

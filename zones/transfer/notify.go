@@ -35,8 +35,8 @@ type notice struct {
 	version   *version // to announce; nil if there is none
 	attempts  int      // left for version
 	running   bool     // a goroutine sends messages, or waits for the end of the interval
-	answered  bool     // any message has got an answer
-	rejected  bool     // the last answer was an error
+	answered  bool     // the last message has got an answer
+	rejected  bool     // that was an error, or no attempt has got any
 }
 
 // setSecondaries keeps the state of the addresses that stay.
@@ -102,7 +102,7 @@ func (p *Primary) Observed(name string, secondary netip.AddrPort, serial uint32)
 	}
 }
 
-// RejectsNotify reports whether a secondary has answered the last NOTIFY of a zone with an error.
+// RejectsNotify reports whether a secondary has answered the last NOTIFY of a zone with an error, or not at all.
 func (p *Primary) RejectsNotify(name string, secondary netip.AddrPort) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -181,6 +181,11 @@ func (p *Primary) nextNotify(t target) (notifyMessage, bool) {
 	defer p.mu.Unlock()
 	z, n := p.zones[t.zone], t.notice
 	n.running = z != nil && z.notices[t.address] == n && n.version != nil && n.attempts > 0
+	if n.running {
+		n.answered = false
+	} else if n.attempts == 0 && !n.answered {
+		n.rejected = true
+	}
 	n.attempts--
 	return notifyMessage{t.address, p.listen, n.secondary.Key, n.version}, n.running
 }
