@@ -20,6 +20,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
@@ -448,8 +449,10 @@ func (r *answerReader) answer(req *http.Request, wanted bool) (answer, error) {
 	}
 	// A server can fail after the header, and a path can lose only large packets.
 	n, err := io.Copy(sink, io.LimitReader(resp.Body, maxBody))
+	// A script that has not read the request ends its answer with a reset.
+	endsWithReset := resp.ContentLength < 0 && resp.TransferEncoding == nil && errors.Is(r.failed, syscall.ECONNRESET)
 	switch {
-	case err == nil, errors.Is(err, errTooLong):
+	case err == nil, errors.Is(err, errTooLong), endsWithReset:
 	case r.failed != nil:
 		return answer{}, r.failed
 	default:

@@ -149,6 +149,7 @@ func TestHTTPBadServers(t *testing.T) {
 		{"closes in the body", says("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc", func(net.Conn) {}), "abc", expectation{policy.Refused, `connection closed by .*`}},
 		{"closes in a body without a pattern", says("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc", func(net.Conn) {}), "", expectation{policy.Refused, `connection closed by .*`}},
 		{"closes between chunks", says("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n", func(net.Conn) {}), "", expectation{policy.Refused, `connection closed by .*`}},
+		{"script that ends with a reset", says("HTTP/1.0 200 OK\r\n\r\nok", func(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) }), "", expectation{policy.Success, `200 from .*`}},
 		{"only the header arrives", says("HTTP/1.1 200 OK\r\nContent-Length: 20000\r\n\r\n", hold), "", expectation{policy.Timeout, `no answer from .*`}},
 		{"no HTTP", says("SSH-2.0-OpenSSH_9\r\n", hold), "", expectation{policy.Refused, `malformed answer from .*: malformed HTTP response "SSH-2\.0-OpenSSH_9"`}},
 		{"HTTP/1.0 to the end", says("HTTP/1.0 200 OK\r\n\r\nhello", func(net.Conn) {}), "^hello$", expectation{policy.Success, `200 from .*`}},
