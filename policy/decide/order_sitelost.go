@@ -90,10 +90,7 @@ func (s *State) VoidEntries() (list []policy.Entry) {
 	}
 	for _, e := range s.entries {
 		steers := e.Kind.Info().Order || e.Kind == policy.KindMove || e.Kind == policy.KindOverrideEnd
-		site := s.siteOfAuthor(e)
-		// With wrong clocks, an acknowledged order can be stamped after the declaration.
-		precedesLoss := e.Stamp.Compare(s.orders.losses[site].Known) <= 0
-		if steers && site != own && !precedesLoss && s.WrittenWhileLost(e) {
+		if steers && s.siteOfAuthor(e) != own && s.WrittenWhileLost(e) {
 			list = append(list, e)
 		}
 	}

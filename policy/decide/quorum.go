@@ -53,6 +53,10 @@ func (s *State) WrittenWhileLost(e policy.Entry) bool {
 	if slices.ContainsFunc(s.orders.losses[site].Earlier, during) {
 		return true
 	}
+	// With wrong clocks, an acknowledged order can be stamped after the declaration.
+	if e.Stamp.Compare(s.orders.losses[site].Known) <= 0 {
+		return false
+	}
 	if s.IsLost(site) {
 		// Until the readmission, the nodes of the site still share their own orders.
 		elsewhere := s.ix.siteOf[site] != s.ix.ownSite()
