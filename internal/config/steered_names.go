@@ -1,7 +1,9 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/miekg/dns"
 
@@ -88,18 +90,67 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 	return sortFindings(warns), nil
 }
 
-// checkBindings rejects the address hints for steered names in a zone, which need not be their own zone. It warns of
-// a record that sends the clients of a steered name to fixed addresses.
-func (s *Settings) checkBindings(z *zones.Zone) (errs, warns []finding) {
-	var last string // a name can have many records
-	for _, b := range z.Bindings() {
-		target, steered := s.steeredNames[b.Target]
-		if steered && b.Target != last {
-			errs = append(errs, words.Each(CheckAddressHints(z, b.Target), func(f policy.Fault) finding { return finding{target.at, f.Headline()} })...)
+// steeredBinding is an HTTPS or SVCB record with the name of a service that gives its target the addresses; "" if there is none.
+type steeredBinding struct {
+	zones.Binding
+	steered string
+}
+
+// bindings returns the HTTPS and SVCB records of a zone. Their targets may be steered in another zone.
+func (s *Settings) bindings(z *zones.Zone) []steeredBinding {
+	if len(z.Bindings()) == 0 {
+		return nil
+	}
+	if withNames, err := z.WithNames(s.SteeredNames()[z.Name()]...); err == nil { // CheckZones reports the error
+		z = withNames
+	}
+	return words.Each(z.Bindings(), func(b zones.Binding) steeredBinding { return steeredBinding{b, s.steeredSource(z, b.Target)} })
+}
+
+// steeredSource returns the steered name to which a name leads through the aliases and wildcards of a zone, or "".
+func (s *Settings) steeredSource(z *zones.Zone, name string) string {
+	const maxAliases = 8
+	for range maxAliases {
+		if _, steered := s.steeredNames[name]; steered || name == "" {
+			return name
 		}
-		last = b.Target
+		plain := z.Plain(name)
+		name = cmp.Or(plain.Alias, plain.Wildcard)
+	}
+	return ""
+}
+
+// hint returns the fault of a record whose address hints bypass the steering.
+func (b steeredBinding) hint(z *zones.Zone) (_ policy.Fault, found bool) {
+	record := fmt.Sprintf("its %s record", b.Type)
+	if b.Owner != b.steered {
+		record = fmt.Sprintf("the %s record of %s", b.Type, b.Owner)
+	}
+	return policy.Fault{
+		Title:  fmt.Sprintf("%s is steered, but %s in the zone %s has address hints", b.steered, record, z.Name()),
+		Effect: "clients would use these instead: remove ipv4hint and ipv6hint",
+	}, b.steered != "" && b.Hints
+}
+
+// AddressHints returns a fault for each name of a zone whose records have address hints for a steered name.
+func (s *Settings) AddressHints(z *zones.Zone) (faults []policy.Fault) {
+	for _, b := range s.bindings(z) {
+		if f, found := b.hint(z); found && !slices.Contains(faults, f) {
+			faults = append(faults, f)
+		}
+	}
+	return faults
+}
+
+// checkBindings rejects the AddressHints of a zone. It warns of a record that sends the clients of a steered name to
+// fixed addresses.
+func (s *Settings) checkBindings(z *zones.Zone) (errs, warns []finding) {
+	for _, b := range s.bindings(z) {
+		if f, found := b.hint(z); found {
+			errs = append(errs, finding{s.steeredNames[b.steered].at, f.Headline()})
+		}
 		owner, ofSteered := s.steeredNames[b.Owner]
-		if !ofSteered || steered {
+		if !ofSteered || b.steered != "" {
 			continue
 		}
 		if fixed := b.Hints || len(z.Plain(b.Target).Addresses) > 0; fixed {
@@ -107,7 +158,7 @@ func (s *Settings) checkBindings(z *zones.Zone) (errs, warns []finding) {
 			warns = append(warns, finding{owner.at, fmt.Sprintf(text, b.Owner, b.Type, b.Target)})
 		}
 	}
-	return errs, warns
+	return slices.Compact(errs), slices.Compact(warns)
 }
 
 // checkWildcards warns of steered names that take the answers of a wildcard from other names, or
@@ -135,23 +186,4 @@ func (s *Settings) checkWildcards(z *zones.Zone, names []string) (warns []findin
 		warns = append(warns, finding{s.steeredNames[name].at, text})
 	}
 	return warns
-}
-
-// CheckAddressHints returns a fault for each steered name for which a record of the zone has address
-// hints.
-func CheckAddressHints(z *zones.Zone, names ...string) []policy.Fault {
-	var faults []policy.Fault
-	for _, name := range names {
-		if b, found := z.HintFor(name); found {
-			record := fmt.Sprintf("its %s record", b.Type)
-			if b.Owner != name {
-				record = fmt.Sprintf("the %s record of %s", b.Type, b.Owner)
-			}
-			faults = append(faults, policy.Fault{
-				Title:  fmt.Sprintf("%s is steered, but %s in the zone %s has address hints", name, record, z.Name()),
-				Effect: "clients would use these instead: remove ipv4hint and ipv6hint",
-			})
-		}
-	}
-	return faults
 }

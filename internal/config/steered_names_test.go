@@ -130,11 +130,13 @@ func TestSteeredNamesThatHideWildcards(t *testing.T) {
 func TestBindingsOfSteeredNames(t *testing.T) {
 	const zone = "$TTL 60\n@ SOA ns h 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n"
 	s := loadText(t, "node: {name: a}\nsites: {a: {metro: m}}\nnodes: {a: {site: a}}\ndns: {zones: [{name: z., file: z}, {name: other., file: o}]}\n"+
-		"services: {shop: {names: [www.z., app.z.], endpoints: [{site: a, address: 203.0.113.1}]}}\n", Options{})
+		"services: {shop: {names: [www.z., app.z., \"*.apps.z.\"], endpoints: [{site: a, address: 203.0.113.1}]}}\n", Options{})
 	for _, tc := range []struct{ zone, record, rejected, warned string }{
 		{"z.", "@ HTTPS 1 www ipv4hint=192.0.2.9", "www.z. is steered, but the HTTPS record of z. in the zone z. has address hints", ""},
 		{"z.", "_dns.www SVCB 1 WWW alpn=dot ipv6hint=2001:db8::1", "the SVCB record of _dns.www.z.", ""},
 		{"other.", "@ HTTPS 1 www.z. ipv4hint=192.0.2.9", "in the zone other. has address hints", ""},
+		{"z.", "@ HTTPS 1 shop.apps ipv4hint=192.0.2.9", "*.apps.z. is steered, but the HTTPS record of z.", ""},
+		{"z.", "@ HTTPS 1 old ipv4hint=192.0.2.9\nold CNAME www", "www.z. is steered, but the HTTPS record of z.", ""},
 		{"z.", "app HTTPS 1 ns", "", "app.z. is steered, but its HTTPS record sends clients to ns.z."},
 		{"z.", "app HTTPS 1 cdn.example. ipv4hint=192.0.2.9", "", "sends clients to cdn.example."},
 		{"z.", "app HTTPS 1 www alpn=h2", "", ""},

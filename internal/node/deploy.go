@@ -136,6 +136,7 @@ func (n *Node) restoreSteering(settings *config.Settings, z *zoneState) {
 	_, err := config.CheckZones(settings, []*zones.Zone{z.Zone})
 	last := zoneState{Loaded: n.keeper.LastGood(z.Loaded, err), names: z.names, texts: z.texts, since: z.since}
 	last.overlayNames()
+	last.findHints(settings)
 	if last.Zone != nil && last.steeringErr() == nil {
 		*z = last
 	}
@@ -188,10 +189,11 @@ func (d *deployment) overlayNames(before *deployment) {
 	for i := range d.zones {
 		z := &d.zones[i]
 		if old := before.zone(z.Spec.Name); old != nil && old.Zone == z.Zone && old.sameNames(z) {
-			z.served, z.overlayErr, z.hints, z.since = old.served, old.overlayErr, old.hints, old.since
-			continue
+			z.served, z.overlayErr, z.since = old.served, old.overlayErr, old.since
+		} else {
+			z.overlayNames()
 		}
-		z.overlayNames()
+		z.findHints(d.settings)
 	}
 }
 
@@ -202,7 +204,7 @@ func (z *zoneState) sameNames(other *zoneState) bool {
 // overlayNames adds the steered names and the placeholders of updates to the zone, except those that
 // do not fit.
 func (z *zoneState) overlayNames() {
-	z.served, z.overlayErr, z.hints = z.Zone, nil, nil
+	z.served, z.overlayErr = z.Zone, nil
 	if z.Zone == nil {
 		return
 	}
@@ -210,7 +212,6 @@ func (z *zoneState) overlayNames() {
 	if len(z.names) == 0 {
 		return
 	}
-	z.hints = config.CheckAddressHints(z.Zone, z.names...)
 	served, err := z.served.WithNames(z.names...)
 	if err == nil {
 		z.served = served
@@ -225,6 +226,14 @@ func (z *zoneState) overlayNames() {
 	}
 	if served, err := z.served.WithNames(fit...); err == nil {
 		z.served = served
+	}
+}
+
+// findHints sets hints, which also depend on the steered names of other zones.
+func (z *zoneState) findHints(settings *config.Settings) {
+	z.hints = nil
+	if z.Zone != nil {
+		z.hints = settings.AddressHints(z.Zone)
 	}
 }
 
