@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -47,79 +48,86 @@ rejects the drain if other announcers remain, but none of them works.`,
 	return cmd
 }
 
-// collectLastFiles waits until the files that clients write at a drained site have reached their next site.
-// The error is a partialError, because the drain is in effect.
-func (a *app) collectLastFiles(ctx context.Context, c *api.Client, drained policy.Preview) error {
-	if len(drained.Copies) == 0 {
+// collectLastFiles waits until the files that clients write at a drained site have reached their next site. The error is a
+// partialError, because the drain is in effect.
+func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.SiteID) error {
+	s, statusErr := c.Status(ctx)
+	copies, copiesErr := c.Replication(ctx)
+	err := cmp.Or(statusErr, copiesErr)
+	// This drain may not be the order that has moved a service, so the state of its copy counts.
+	copies = slices.DeleteFunc(copies, func(r replication.Status) bool { return r.SourceSite != string(site) && !collectsFrom(r, site) })
+	runs := slices.ContainsFunc(s.Decision.Members, func(m policy.MemberStatus) bool { return m.Site == site && m.Reachable })
+	if err == nil && (len(copies) == 0 || !runs) { // the status names the missing files of a site that is off
 		return nil
 	}
-	err := a.awaitTTL(ctx, c, drained.Names)
-	for _, first := range drained.Copies {
+	if err == nil {
+		err = a.awaitTTL(ctx, s.Decision, copies)
+	}
+	for _, dataset := range words.Unique(words.Each(copies, func(r replication.Status) string { return r.Dataset })) {
 		if err == nil {
-			err = a.collectFrom(ctx, first)
+			err = a.collectFrom(ctx, dataset, site)
 		}
 	}
 	if err != nil {
 		const text = "the site is drained, but may have files that no other site has (%v): do not stop it yet, and see pharos replication status"
 		return &partialError{fmt.Sprintf(text, err)}
 	}
-	a.errPage().linef("All files of %s have reached their next site.", drained.Copies[0].From)
+	a.errPage().linef("All files of %s have reached their next site.", site)
 	return nil
 }
 
-// awaitTTL waits until resolvers have dropped the former answers of the names that have changed.
-func (a *app) awaitTTL(ctx context.Context, c *api.Client, names []policy.PreviewName) error {
-	s, err := c.Status(ctx)
-	if err != nil {
-		return err
-	}
-	var ttl time.Duration
-	for _, service := range s.Decision.Services {
+// collectsFrom reports whether the target of a copy is a former source at a site.
+func collectsFrom(s replication.Status, site policy.SiteID) bool {
+	return slices.ContainsFunc(s.Awaited, func(a replication.Awaited) bool { return a.Store == s.Target && a.Site == string(site) })
+}
+
+// awaitTTL waits until resolvers have dropped the former answers of the services that need some copies.
+func (a *app) awaitTTL(ctx context.Context, d policy.Status, copies []replication.Status) error {
+	var wait time.Duration
+	for _, service := range d.Services {
+		if !slices.ContainsFunc(copies, func(r replication.Status) bool { return r.Service == string(service.Service) }) {
+			continue
+		}
 		for _, name := range service.Names {
-			if slices.ContainsFunc(names, func(p policy.PreviewName) bool { return p.Changed && p.Name == name.Name }) {
-				ttl = max(ttl, time.Duration(name.TTL)*time.Second)
-			}
+			wait = max(wait, name.Changed.Add(time.Duration(name.TTL)*time.Second).Sub(d.Now))
 		}
 	}
-	a.errPage().linef("Waiting for the TTL of %s, and for the files that are written until then.", words.Exact(ttl))
+	a.errPage().linef("Waiting for the TTL (%s), and for the files that are written until then.", words.Exact(wait.Round(time.Second)))
 	const lastRequests = time.Second // those that began just before its end
-	supervise.Sleep(ctx, ttl+lastRequests)
+	supervise.Sleep(ctx, wait+lastRequests)
 	return ctx.Err()
 }
 
-// collectFrom reverses a copy that has preceded a drain. That run also brings the files that only its target has.
-func (a *app) collectFrom(ctx context.Context, first policy.Copy) error {
-	store, err := a.awaitReversal(ctx, first)
+// collectFrom copies a dataset to the site that it has left. That run also brings the files that only its target has.
+func (a *app) collectFrom(ctx context.Context, dataset string, site policy.SiteID) error {
+	store, err := a.awaitReversal(ctx, dataset, site)
 	if err != nil {
 		return err
 	}
-	all, runs, err := a.awaitRuns(ctx, first.Dataset, api.ReplicationOrder{Action: "run", Target: store})
+	all, runs, err := a.awaitRuns(ctx, dataset, api.ReplicationOrder{Action: "run", Target: store})
 	if err != nil {
 		return err
 	}
 	for _, s := range all {
 		if s.Complete < runs[s.Lease].number {
-			return fmt.Errorf("the run of %s was not complete%s", s.Dataset, words.Prefix(": ", s.Reason))
+			return fmt.Errorf("the run of %s was not complete%s", dataset, words.Prefix(": ", s.Reason))
 		}
 	}
 	return nil
 }
 
 // awaitReversal waits until a dataset has followed its service, and returns its store at the former site.
-func (a *app) awaitReversal(ctx context.Context, first policy.Copy) (store string, _ error) {
+func (a *app) awaitReversal(ctx context.Context, dataset string, site policy.SiteID) (store string, _ error) {
 	for end := time.Now().Add(ownerTimeout); time.Now().Before(end); supervise.Sleep(ctx, 200*time.Millisecond) {
-		all, err := a.replicationStatus(ctx, "", first.Dataset)
+		all, err := a.replicationStatus(ctx, "", dataset)
 		if err != nil {
 			return "", err
 		}
-		for _, s := range all {
-			toFormer := slices.ContainsFunc(s.Awaited, func(a replication.Awaited) bool { return a.Store == s.Target && a.Site == string(first.From) })
-			if s.SourceSite == string(first.To) && toFormer {
-				return s.Target, nil
-			}
+		if i := slices.IndexFunc(all, func(s replication.Status) bool { return collectsFrom(s, site) }); i >= 0 {
+			return all[i].Target, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not copied from %s yet", first.Dataset, first.To)
+	return "", fmt.Errorf("%s is still copied from there", dataset)
 }
 
 func (a *app) undrainCmd() *cobra.Command {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -115,9 +116,11 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 	if res.Partial != "" && !res.DryRun {
 		return &partialError{res.Partial}
 	}
-	drainsSite := r.Kind == policy.KindDrain && !r.Clear && policy.ParseScope(r.Key).Type == policy.ScopeSite
-	if drainsSite && !res.DryRun {
-		return a.collectLastFiles(ctx, c, res.Preview)
+	scope := policy.ParseScope(r.Key)
+	drainsSite := r.Kind == policy.KindDrain && !r.Clear && scope.Type == policy.ScopeSite
+	skipsCopy := slices.Contains(r.BreakGlass, policy.RuleCopy)
+	if drainsSite && !res.DryRun && !skipsCopy {
+		return a.collectLastFiles(ctx, c, scope.Site)
 	}
 	return nil
 }

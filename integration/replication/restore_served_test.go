@@ -115,9 +115,18 @@ func hasUploads(folder, text string, files int) error {
 func TestDrainCollectsTheLastFiles(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
+	t.Run("at-once", func(t *testing.T) { drainWhileWriting(t, false) })
+	t.Run("after-its-endpoint", func(t *testing.T) { drainWhileWriting(t, true) })
+}
+
+func drainWhileWriting(t *testing.T, endpointFirst bool) {
+	t.Parallel()
 	a, b, remote := newWiki(t, "1h")
 	testkit.Eventually(t, func() error { return hasUploads(b.files, "first", 30) })
 	remote.awaitDryRun([]string{"drain", "site/city-a"})
+	if endpointFirst {
+		remote.pharos("drain", "endpoint/wiki/city-a", "--reason", "test")
+	}
 	drain := remote.Command("drain", "site/city-a", "--reason", "test")
 	progress, err := drain.StderrPipe()
 	a.check(err)
