@@ -47,6 +47,7 @@ func (f generationFile) read(ctx context.Context) (generationFile, error) {
 // write replaces the object. It fails if that has changed since it was read, as with another disk.
 func (f generationFile) write(ctx context.Context, g generation) error {
 	text, _ := json.Marshal(g) // it has only plain fields
+	f.stored.Version = ""      // a denied deletion of that version would pause those of the lease
 	_, err := f.file.Write(ctx, store.LeaseRecord{State: text}, f.stored)
 	return err
 }
