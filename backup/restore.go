@@ -329,10 +329,12 @@ func (r *restore) prepare(h handle, f file, made bool) error {
 	existed := !made && err == nil
 	adopted := wanted && (made || unfinished(now.mode) || f.path == "." && isEmpty(h))
 	kept := wanted && !adopted && !r.Overwrite && !now.sameAccess(f.without(r.Without))
-	// The modes of the files may rely on the rights that their folder had.
+	// The modes of the files may rely on the rights that their folders had.
+	opened := now.mode&^f.mode&othersRead != 0
+	leadsThere := r.hasFolder() && !wanted && existed && f.path != "." && !r.Overwrite // the operator has chosen the top folder
 	narrowed := now.mode&(f.mode|^fs.ModePerm) | 0o700
 	switch {
-	case kept && now.mode&^f.mode&othersRead != 0:
+	case opened && (kept || leadsThere):
 		return errOpenFolder
 	case kept:
 		r.fail(f.path, errConflict)

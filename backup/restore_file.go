@@ -80,6 +80,9 @@ func (r *restore) makeRoom(folder handle, f file, content layout, link bool) (pr
 	}
 	defer h.close()
 	now, err := h.describe()
+	if r.machine { // its files have no owner
+		f.user, f.group = now.user, now.group
+	}
 	sameTypeAndSize := now.mode.Type() == f.mode.Type() && now.size == f.size
 	sameTarget := now.link == f.link && now.device == f.device
 	looksSame := err == nil && sameTypeAndSize && sameTarget

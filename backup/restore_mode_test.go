@@ -78,6 +78,9 @@ func TestExistingEntriesKeepTheirRights(t *testing.T) {
 	if diff := cmp.Diff(want, restore(false, present)); diff != "" {
 		t.Errorf("without the permission to overwrite (-want +got):\n%s", diff)
 	}
+	if result, err := r.Restore(t.Context(), p, RestoreOptions{To: to, Prefix: "opened/secret"}, &counts{}); err != nil || result.Files > 0 {
+		t.Errorf("with a prefix: found %+v and %v, expected that the folder is refused", result, err)
+	}
 	if diff := cmp.Diff(Restored{Files: 1, Present: 2}, restore(true, former)); diff != "" {
 		t.Errorf("with it (-want +got):\n%s", diff)
 	}
