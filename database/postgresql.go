@@ -179,7 +179,7 @@ SELECT recovery, pg_has_role('pg_read_all_stats', 'usage') AS privileged,
   CASE WHEN recovery THEN greatest(s.flushed, p.replayed) END AS received,
   CASE WHEN recovery THEN p.replayed END AS applied,
   CASE WHEN recovery THEN pg_is_wal_replay_paused() END AS paused,
-  ` + pgLimits + ` AS limits, ` + pgLimitTooLow + ` AS limit_too_low,
+  ` + pgLimits + ` AS limits, current_setting('server_version_num')::int >= 140000 AS pauses_for_limits,
   w.status, w.conninfo, current_setting('cluster_name') AS cluster,
   NOT ` + PostgreSQLWritable + ` OR ` + pgReadOnly + ` AS closed,
   CASE WHEN NOT recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS segment,
@@ -221,7 +221,7 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 		return State{}, err
 	}
 	if r["recovery"] == "t" {
-		return pgReplica(r, limits)
+		return readPgReplica(ctx, s, r, limits)
 	}
 	if len(r["segment"]) < 8 {
 		return State{}, fmt.Errorf("found the WAL segment %q, expected 24 digits", r["segment"])
@@ -255,6 +255,18 @@ func readPostgreSQL(ctx context.Context, s session) (State, error) {
 		state.Standbys = append(state.Standbys, Standby{r["application_name"], sync, confirmed})
 	}
 	return state, nil
+}
+
+// readPgReplica adds the cause of a pause to the state of a replica. Servers before version 14 would reject that query.
+func readPgReplica(ctx context.Context, s session, r row, limits Limits) (State, error) {
+	if r["paused"] == "t" && r["pauses_for_limits"] == "t" {
+		cause, err := one(s.query(ctx, "SELECT "+pgLimitTooLow+" AS limit_too_low"))
+		if err != nil {
+			return State{}, err
+		}
+		r["limit_too_low"] = cause["limit_too_low"]
+	}
+	return pgReplica(r, limits)
 }
 
 func pgReplica(r row, limits Limits) (State, error) {
