@@ -44,8 +44,11 @@ func (o Overview) FailoverText() string {
 		text += " It is possible again when " + words.And(slices.Compact(words.Each(causes, o.end))) + "."
 	}
 	// The voters can't always tell such a server from the primary that they have lost.
-	if o.Outage == Failed || o.Outage == Unreachable {
+	switch o.Outage {
+	case Failed:
 		text += " Until a primary serves, start no member from a snapshot or without its data: fail over first."
+	case Unreachable: // it may serve the other sites
+		text += " If the primary is off, start no member from a snapshot or without its data."
 	}
 	return text
 }
