@@ -201,8 +201,8 @@ func (all mariaSessions) waitIn(states ...string) bool {
 // be a query whose temporary table is too large. flush does not notice this: the redo log has a fixed size.
 func (all mariaSessions) diskFull() bool { return all.waitIn(mariaNoSpace) && all.waitIn("Commit") }
 
-// mariaDefinition matches the statements that change or reorganize a table.
-var mariaDefinition = regexp.MustCompile(`(?i)^\s*(ALTER|CREATE|DROP|OPTIMIZE|RENAME|REPAIR|TRUNCATE)\s`)
+// mariaDefinition matches the statements that change or reorganize a table, also after comments and settings.
+var mariaDefinition = regexp.MustCompile(`(?is)^(\s|/\*M?!\d*|/\*[^!].*?\*/|(--|#)[^\n]*\n|SET\s+STATEMENT\s.*?\sFOR\s)*(ALTER|CREATE|DROP|OPTIMIZE|RENAME|REPAIR|TRUNCATE)\s`)
 
 // queued reports whether commits wait. A backup holds up changes of definitions for long, while commits pass.
 func (all mariaSessions) queued() bool {

@@ -23,6 +23,8 @@ func TestDefinitionThatWaitsForABackupQueuesNoCommit(t *testing.T) {
 	for statement, queued := range map[string]bool{
 		"INSERT INTO t VALUES ()": true, "COMMIT": true, "": true,
 		"ALTER TABLE t FORCE": false, " create\ntable t (n INT)": false, "TRUNCATE t": false,
+		"/* app */ ALTER TABLE t FORCE": false, "-- step 1\nDROP TABLE t": false, "/*!40000 ALTER TABLE t DISABLE KEYS */": false,
+		"SET STATEMENT lock_wait_timeout=5 FOR ALTER TABLE t FORCE": false, "/* ALTER TABLE */ INSERT INTO t VALUES ()": true,
 	} {
 		all := mariaSessions{{"State": "Waiting for backup lock", "Time": "3", "Info": statement}}
 		if all.queued() != queued {
