@@ -60,7 +60,7 @@ func (a *app) switchoverCmd() *cobra.Command {
 	f := runFlags{Request: plan.Request{Kind: plan.Switchover}}
 	cmd := &cobra.Command{
 		Use:   "switchover PLAN --reason REASON",
-		Short: "Move the services of a plan to its target without losing data",
+		Short: "Move the services of a plan to its target, once that has all changes",
 		Long: `Block writes at the source, wait until the target has all data, promote its
 databases, and answer DNS with it. If that takes too long, everything is rolled
 back.
