@@ -22,6 +22,12 @@ type conditional struct {
 // Unwrap returns the store itself, so that a pass can tell whether another node serves it.
 func (c conditional) Unwrap() store.Store { return c.Store }
 
+// InUse returns the store as store.InUse does.
+func (c conditional) InUse() store.Store {
+	c.Store = store.InUse(c.Store)
+	return c
+}
+
 func (c conditional) Put(ctx context.Context, w store.Write) (store.Object, error) {
 	if !c.features.ConditionalWrites && isAboutETag(w.If) {
 		if strings.HasPrefix(w.Key, store.Folder) {

@@ -112,8 +112,9 @@ func (d *directory) checkKey(key string) error {
 // opened is an object that can be read.
 type opened struct {
 	Object
-	file   *os.File // nil for a link or folder
-	target string   // of a link
+	file   *os.File   // nil for a link or folder
+	in     *directory // of file
+	target string     // of a link
 }
 
 func (o opened) Close() error {
@@ -142,7 +143,7 @@ func (w *way) read() (opened, error) {
 			return opened{}, err
 		}
 		o, err := w.describeLink(w.key, s)
-		return opened{Object: o, target: target}, err
+		return opened{Object: w.checkLink(o, target, s), target: target}, err
 	case !s.mode.IsRegular():
 		return opened{}, fs.ErrNotExist
 	}
@@ -150,11 +151,11 @@ func (w *way) read() (opened, error) {
 	if err != nil {
 		return opened{}, err
 	}
-	o, err := describe(f, w.key)
+	o, err := w.describeFile(f, w.key)
 	if err != nil {
 		return opened{}, errors.Join(err, f.Close())
 	}
-	return opened{Object: o, file: f}, nil
+	return opened{Object: o, file: f, in: w.directory}, nil
 }
 
 // find is read for an object whose content is not needed.
@@ -221,7 +222,7 @@ func (o opened) reader(r Range) io.ReadCloser {
 	if o.file == nil {
 		return io.NopCloser(io.NewSectionReader(strings.NewReader(o.target), r.Offset, length))
 	}
-	return &reader{section: io.NewSectionReader(o.file, r.Offset, length), file: o.file, begun: o.Object, growing: r.Growing}
+	return &reader{section: io.NewSectionReader(o.file, r.Offset, length), file: o.file, in: o.in, begun: o.Object, growing: r.Growing}
 }
 
 // sizeBefore returns the size of a file when it had the ETag, and whether it has only grown since.
@@ -239,6 +240,7 @@ func sizeBefore(etag string, now Object) (size int64, grown bool) {
 type reader struct {
 	section *io.SectionReader
 	file    *os.File
+	in      *directory
 	begun   Object
 	growing bool // see Range
 }
@@ -248,7 +250,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	if err != io.EOF {
 		return n, err
 	}
-	now, statErr := describe(r.file, r.begun.Key)
+	now, statErr := r.in.describeFile(r.file, r.begun.Key)
 	_, grown := sizeBefore(r.begun.ETag, now)
 	unchanged := now.ETag == r.begun.ETag || r.growing && grown
 	if statErr != nil || !unchanged {

@@ -14,8 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/scloudstack/pharos/safeguard/safepath"
 )
 
 // listing is a run through a directory.
@@ -208,13 +206,20 @@ func (l *listing) file(in folder, name, key string) (more bool, err error) {
 	case err != nil:
 		return false, err
 	case s.mode.IsRegular():
-		n, _ := unix.Lgetxattr(safepath.Name(in.File)+"/"+name, recordAttribute, l.attribute) // files of other programs have none
-		return l.add(object(key, s, parseRecord(l.attribute[:max(n, 0)]))), nil
+		r := recordIn(in, name, l.attribute)
+		if l.isInUse(key) && r.describes(s) && !r.hasOwnChangeTime(s) {
+			return l.add(l.checkFile(in, name, key, s, r)), nil
+		}
+		return l.add(object(key, s, r)), nil
 	case l.tree == nil:
 		return true, nil
 	case s.mode.Type() == fs.ModeSymlink:
 		o, _ := l.describeLink(key, s) // only its header can be invalid
 		o.Header = nil
+		if l.isInUse(key) && o.Hashed() {
+			target, _, _ := in.readLink(name) // after an error, it counts as changed
+			o = l.checkLink(o, target, s)
+		}
 		return l.add(o), nil
 	}
 	return l.add(object(key, s, record{})), nil

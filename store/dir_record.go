@@ -22,10 +22,14 @@ const (
 	recordAttribute = "user.pharos.etag" // see record
 	headerAttribute = "user.pharos.header"
 	partAttribute   = "user.pharos.part" // size of the first part of a multipart upload
+
+	checkedAttribute = "user.pharos.checked" // the last ctime at which the file had the ETag of its record
 )
 
 // CopyAttributes returns the extended attributes that mark a file in a directory as a copy.
-func CopyAttributes() []string { return []string{recordAttribute, headerAttribute, partAttribute} }
+func CopyAttributes() []string {
+	return []string{recordAttribute, headerAttribute, partAttribute, checkedAttribute}
+}
 
 // statePrefix begins the ETag of a file that another program wrote or changed. The rest is its size and times.
 const statePrefix = "~"
@@ -74,7 +78,8 @@ func parseRecord(text []byte) record {
 	return record{}
 }
 
-// describes reports whether no other program has changed the entry since. Its files change a folder, which stays the same one.
+// describes reports whether the entry still has its size and modification time: see also isTouched.
+// Its files change a folder, which stays the same one.
 func (r record) describes(s status) bool {
 	unchanged := r.size == s.size && (r.modified == s.modified || r.former == s.modified)
 	return r.etag != "" && (unchanged || s.mode.IsDir())

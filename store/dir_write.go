@@ -166,6 +166,10 @@ func (d *directory) publish(f file, key, condition string) (Object, error) {
 		_ = f.Chmod(privateFile.mode) // an upload can be finished later
 		return Object{}, err
 	}
+	// A file that has waited aside would look touched when an application begins to use the tree.
+	if s, err := statusOf(f.File); err == nil && d.tree != nil && !f.record.hasOwnChangeTime(s) {
+		noteChecked(f.File)
+	}
 	return describe(f.File, key)
 }
 
@@ -442,8 +446,8 @@ func setExactTime(f *os.File, r record) error {
 }
 
 // Copy makes a hard link, because this package replaces contents and never changes them. The content of a file that another
-// program wrote is copied: that program may change it, and a link would change its ctime and so its ETag. New folders are
-// private, because the mode of the file may rely on the folders that it had.
+// program wrote, or may use, is copied: that program may change it, and a link would change its ctime and so its ETag. New
+// folders are private, because the mode of the file may rely on the folders that it had.
 func (d *directory) Copy(_ context.Context, from Object, to string) error {
 	return d.wrap("copy", from.Key, d.copy(from, to))
 }
@@ -468,7 +472,7 @@ func (d *directory) copy(from Object, to string) error {
 		return err
 	}
 	err = w.makeFolders(nil, ownOwner)
-	linked := found.file != nil && found.Hashed()
+	linked := found.file != nil && found.Hashed() && !d.isInUse(from.Key)
 	if err == nil && linked {
 		err = d.link(found.file, w)
 	}

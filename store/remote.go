@@ -52,7 +52,7 @@ func (s *remote) start(ctx context.Context, method string, c call, content io.Re
 	c.Store = s.name
 	c.Tree = s.tree
 	if s.tree != nil && method != "list" { // only listings need the patterns
-		c.Tree = &Tree{}
+		c.Tree = &Tree{InUse: s.tree.InUse}
 	}
 	message, err := encodeMessage(c)
 	if err != nil {

@@ -17,6 +17,9 @@ import (
 type Tree struct {
 	Top     []byte           `json:",omitempty"` // the folder to which Exclude is relative; empty, or ends with "/"
 	Exclude exclude.Patterns `json:",omitempty"` // listings leave these entries out
+	// InUse reports that an application may write there. A copy with a new ctime then keeps its ETag
+	// only after a listing has checked its content. Otherwise, such a change counts as damage.
+	InUse bool `json:",omitzero"`
 }
 
 // AsTree returns a directory, of this node or another, as a tree. It returns a bucket unchanged.

@@ -78,8 +78,11 @@ func (r *Pass) Collect(ctx context.Context, source, target Ledger, folder bool, 
 	_, collects := c.formerSources()
 	written, features := writable(collects)
 	c.source.Store = written.Store
+	if c.targetInUse() {
+		r.expectWritesAtTarget()
+	}
 	c.back = &Pass{
-		copier: newCopier(r.to, written, features.PlainETags, r.limiter, r.progress), failed: map[string]attempt{},
+		copier: newCopier(r.to, written.inUse(), features.PlainETags, r.limiter, r.progress), failed: map[string]attempt{},
 		opts: Options{Dataset: r.opts.Dataset, Trash: r.opts.Trash, Clock: r.opts.Clock},
 	}
 	c.back.reversed, c.back.versions, r.versions, r.collector = true, c.target.Name, c.source.Name, c

@@ -175,8 +175,9 @@ type Difference struct {
 }
 
 // Compare calls found for each difference, in the order of the keys, and returns the number of objects at the source.
-// With contents it reads all objects of both sides. It changes nothing, and compares no modes and times.
+// With contents it reads all objects of both sides. It changes no object, and compares no modes and times.
 func Compare(ctx context.Context, source, target Place, excluded exclude.Patterns, contents bool, found func(Difference)) (int, error) {
+	source = source.inUse()
 	c := newCopier(source, target, true, meter.NewLimiter(0), &meter.Progress{Started: time.Now()})
 	c.reversed = true // perhaps
 	c.exclude = excluded

@@ -39,6 +39,7 @@ func (r *Pass) Begin(s *Findings, first, troubled bool) {
 	r.first = first && s.KeepBefore.IsZero()
 	if r.first {
 		s.KeepBefore = start.Add(clockError)
+		r.expectWritesAtTarget()
 	}
 	r.keepBefore = s.KeepBefore
 }

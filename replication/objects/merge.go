@@ -20,6 +20,9 @@ type Place struct {
 
 func (p Place) String() string { return strings.TrimSuffix(p.Store.String(), "/") + "/" + p.Prefix }
 
+// inUse returns the place as one to which an application may write: see store.Tree.
+func (p Place) inUse() Place { return Place{store.InUse(p.Store), p.Prefix} }
+
 // List returns the files and links of the place in the order of its store. Their keys are relative to it.
 func (p Place) List(ctx context.Context, below string) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {

@@ -124,12 +124,19 @@ const (
 
 // NewPass returns a pass. It sends no request.
 func NewPass(o Options) *Pass {
-	r := &Pass{copier: newCopier(o.From, o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
+	r := &Pass{copier: newCopier(o.From.inUse(), o.To, o.Features.PlainETags, o.Limiter, o.Progress), opts: o, unverified: o.Remainder.Unverified.clone()}
 	r.exclude = o.Exclude
 	if o.To.Store.IsTree() {
 		r.marker = &marker{store: o.To.Store, dataset: o.Dataset, target: o.Target, mayWait: o.MayWait, waiting: o.Waiting}
 	}
 	return r
+}
+
+// expectWritesAtTarget makes the pass notice changes of copies at a former source.
+func (r *Pass) expectWritesAtTarget() {
+	if r.to.Store.IsTree() {
+		r.to.Store = observed{r.opts.To.inUse().Store, r.beforeChange}
+	}
 }
 
 // Run returns nil if everything that was at the source when the pass began is at the target. The

@@ -5,7 +5,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -28,7 +30,8 @@ func OpenTree(t testing.TB, root string) store.Store {
 	return store.AsTree(OpenDir(t, root), store.Tree{})
 }
 
-// Damage changes the content of a file, but not its size and time.
+// Damage changes the content of a file like a faulty disk: it keeps its size and time, and a store
+// does not take its new ctime for a change.
 func Damage(t testing.TB, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
@@ -39,6 +42,14 @@ func Damage(t testing.TB, path string) {
 		t.Fatal(err)
 	}
 	if err := os.Chtimes(path, time.Time{}, info.ModTime()); err != nil {
+		t.Fatal(err)
+	}
+	info, err = os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	changed := strconv.AppendInt(nil, info.Sys().(*syscall.Stat_t).Ctim.Nano(), 10)
+	if err := syscall.Setxattr(path, "user.pharos.checked", changed, 0); err != nil {
 		t.Fatal(err)
 	}
 }
