@@ -266,6 +266,8 @@ type note struct {
 	Tables int64 `json:"table_bytes,omitzero"`
 	// Owners are the first owners of the files, as user:group in numbers.
 	Owners []string `json:"owners,omitempty"`
+	// Names has all users and groups of the files. It is nil for databases and machines, and from earlier releases.
+	Names *Accounts `json:"names,omitzero"`
 	// Holes is the part of the size of large files that used no space at the source.
 	Holes int64 `json:"hole_bytes,omitempty"`
 	// Inexact is the reason why a base backup may not have all tables exactly; empty if it does.
@@ -425,6 +427,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.ServerNeeds, p.Transactions, p.Tables = from.ServerNeeds, from.Transactions, from.Tables
 		p.Overlap, p.CopiedTo = overlap, from.CopiedTo
 		p.Owners, p.Holes = files.needs.result()
+		p.Names = files.needs.names()
 		if files.machine != nil {
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()
 		}

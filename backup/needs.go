@@ -13,6 +13,8 @@ type needs struct {
 	mu     sync.Mutex
 	owners [][2]int
 	holes  int64
+
+	users, groups map[int]bool // of all files and ACLs
 }
 
 func (n *needs) add(h handle, f file) {
@@ -27,6 +29,37 @@ func (n *needs) add(h handle, f file) {
 	if owner := [2]int{f.user, f.group}; len(n.owners) < mostOwners && !slices.Contains(n.owners, owner) {
 		n.owners = append(n.owners, owner)
 	}
+	n.addAccounts(f.attributes)
+}
+
+// addAccounts notes the users and groups of a file. The caller holds mu.
+func (n *needs) addAccounts(a attributes) {
+	const most = 10_000 // numbers from ACLs, which any user can choose
+	if n.users == nil {
+		n.users, n.groups = map[int]bool{}, map[int]bool{}
+	}
+	n.users[a.user], n.groups[a.group] = true, true
+	for _, x := range a.extended {
+		if !x.isACL() || len(n.users)+len(n.groups) > most {
+			continue
+		}
+		for _, e := range aclEntries(x.Value) {
+			switch e.tag() {
+			case aclUser:
+				n.users[e.number()] = true
+			case aclGroup:
+				n.groups[e.number()] = true
+			}
+		}
+	}
+}
+
+// names returns note.Names.
+func (n *needs) names() *Accounts {
+	if n.users == nil {
+		return nil
+	}
+	return &Accounts{hostUsers().names(n.users), hostGroups().names(n.groups)}
 }
 
 // result returns note.Owners and note.Holes.

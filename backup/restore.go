@@ -18,6 +18,7 @@ import (
 
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/safeguard/supervise"
+	"github.com/scloudstack/pharos/store"
 )
 
 // RestoreOptions select the files and the destination of a restore.
@@ -31,6 +32,8 @@ type RestoreOptions struct {
 	Overwrite bool
 	// Without names extended attributes that are not restored.
 	Without []string
+	// FinalPath is the path that the files will have, for advice; empty if that is To.
+	FinalPath string
 }
 
 // Restored is the result of a restore. Its paths are relative to the destination, and sorted.
@@ -41,6 +44,8 @@ type Restored struct {
 	Damaged   []string  `json:"damaged,omitempty"` // files and folders of which parts are lost
 	Failed    []Failure `json:"failed,omitempty"`  // files and folders that could not be written
 	Inexact   []Failure `json:"inexact,omitempty"` // restored, but without their owner or another attribute
+	// Unmapped has OwnerMap.Warnings, if this process can set owners.
+	Unmapped []string `json:"unmapped_owners,omitzero"`
 }
 
 // Failure is an entry that was not restored as it was.
@@ -62,6 +67,7 @@ type restore struct {
 	repository *Repository
 	progress   Progress
 	ctx        context.Context // for the methods of receiver: the comparison of an image can take minutes
+	owners     OwnerMap
 	root       *folders
 	made       bool   // the root did not exist
 	single     bool   // the recovery point has a file without its folder
@@ -95,6 +101,10 @@ func (r *Repository) Restore(ctx context.Context, p Point, o RestoreOptions, pro
 		return r.restoreDevice(ctx, p, o, progress)
 	}
 	out := &restore{RestoreOptions: o, repository: r, progress: progress, ctx: ctx, single: p.Single, machine: p.Machine != nil, volumes: map[uint64]*os.File{}}
+	out.owners = MapOwners(p.Names, p.Owners, cmp.Or(o.FinalPath, o.To))
+	if store.CanGiveAway() { // otherwise the files are its own, and inexact
+		out.result.Unmapped = out.owners.Warnings
+	}
 	if err := out.open(p.top()); err != nil {
 		return Restored{}, fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
@@ -281,6 +291,7 @@ func (r *restore) lose(f file) {
 
 // enter implements receiver. It makes a private folder.
 func (r *restore) enter(f file) bool {
+	f.attributes = r.owners.apply(f.attributes)
 	var err error
 	made := r.made
 	if f.path != "." {

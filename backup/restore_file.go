@@ -41,6 +41,7 @@ var errFolder = errors.New("a folder with files is in the way: move it elsewhere
 // start implements receiver.
 func (r *restore) start(f file, content layout) sink {
 	f.path = cmp.Or(r.rename, f.path)
+	f.attributes = r.owners.apply(f.attributes)
 	var next *newFile
 	err := r.root.in(f.path, func(folder handle, name string) error {
 		source := r.links.source(f, folder)

@@ -49,6 +49,8 @@ type Choice struct {
 	Single  bool   `json:"single,omitempty"`     // the recovery point is one file instead of a folder
 	Owners  string `json:"owners,omitempty"`     // of the files, such as "0:0 33:33"
 	Key     string `json:"key,omitempty"`        // fingerprint
+	// Names has the names of Owners; nil if the recovery point has none.
+	Names *backup.Accounts `json:"names,omitzero"`
 	// Machine is nil unless the dataset is a machine.
 	Machine *machine.Needs `json:"machine,omitempty"`
 	// ServerNeeds is that of backup.Point.
@@ -368,7 +370,7 @@ func (s pointCopy) choice(p backup.Point) Choice {
 		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
-		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo,
+		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo, Names: p.Names.Of(p.Owners),
 	}
 }
 

@@ -259,6 +259,7 @@ func TestObstaclesOfDestination(t *testing.T) {
 		{Destination{Key: "other"}, Choice{Key: "k"}, "found the recovery key other", true},
 		{Destination{Owners: []string{"33:33"}}, Choice{Owners: "0:0 33:33"}, "has files of 0:0 (", true},
 		{Destination{Chown: true}, Choice{Owners: "0:0 33:33"}, "", false},
+		{Destination{Owners: []string{"34:34"}, Mapped: MappedOwners{From: "33:33", To: "34:34"}}, Choice{Owners: "33:33"}, "", false},
 		{Destination{Server: server("15", "15", "17")}, Choice{Version: "15"}, "", false},
 		{Destination{Server: server("17", "15", "17")}, Choice{Version: "15"}, "PostgreSQL 17, expected 15", true},
 		{Destination{Server: server("", "17")}, Choice{Version: "15"}, "PostgreSQL 17, expected 15", true},
@@ -282,6 +283,9 @@ func TestWarningsOfDestination(t *testing.T) {
 	}{
 		{Destination{}, Choice{Owners: "0:0"}, ""},
 		{Destination{Chown: true}, Choice{}, ""},
+		{Destination{User: 996, Mapped: MappedOwners{From: "997:997", To: "996:996"}}, Choice{Owners: "997:997"}, ""},
+		{Destination{User: 996, Inspected: "/srv/a"}, Choice{Owners: "997:997"}, "run chown -hR 996 /srv/a"},
+		{Destination{Chown: true, Mapped: Choice{Owners: "997:0"}.MapOwners("/srv/a")}, Choice{Owners: "997:0"}, "--from=997 NAME /srv/a"},
 		{Destination{Server: &dblog.Installation{Linked: []string{"pg_wal"}}}, Choice{Version: "15"}, "pg_wal become folders"},
 	} {
 		if got := strings.Join(c.at.Warnings(c.state), "; "); !strings.Contains(got, c.want) || c.want == "" && got != "" {

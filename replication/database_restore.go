@@ -47,6 +47,8 @@ type RestoredDatabase struct {
 	LogEnd time.Time `json:"-"`
 	// Inexact is the reason why the restored data may differ from that of the server; empty if none is known.
 	Inexact string `json:"inexact,omitempty"`
+	// Unmapped is that of dblog.Replayed.
+	Unmapped []string `json:"unmapped_owners,omitzero"`
 	// Unproven is that of dblog.Replayed.
 	Unproven string `json:"unproven,omitzero"`
 	// Replaced reports that later base backups were left out, because they are of another server.
@@ -151,7 +153,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *meter.
 		return Restored{}, err
 	}
 	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
-	result.Unproven = done.Unproven
+	result.Unproven, result.Unmapped = done.Unproven, done.Unmapped
 	result.check(done, due, state)
 	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact, done.Inexact)
 	return Restored{Database: result}, nil

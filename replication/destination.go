@@ -39,10 +39,35 @@ type Destination struct {
 	// Chown reports that the node can give files to any owner. Otherwise, it can only to Owners, such as "33:33".
 	Chown  bool     `json:"chown,omitempty"`
 	Owners []string `json:"owners,omitempty"`
+	// Mapped has the owners of the last state that the node has tried.
+	Mapped MappedOwners `json:"mapped,omitzero"`
 	// Server is nil unless the dataset is a database.
 	Server *dblog.Installation `json:"server,omitempty"`
 	// Foreign reports that the data directory belongs to another user, as whom the node can't run a server.
 	Foreign bool `json:"foreign,omitempty"`
+}
+
+// MappedOwners has the owners that the files of a state get on a host.
+type MappedOwners struct {
+	From     string   `json:"from,omitzero"` // Choice.Owners
+	To       string   `json:"to,omitzero"`
+	Warnings []string `json:"warnings,omitzero"` // see backup.OwnerMap
+}
+
+// MapOwners returns the owners that a restore to a path on this host gives the files.
+func (c Choice) MapOwners(path string) MappedOwners {
+	owners := strings.Fields(c.Owners)
+	m := backup.MapOwners(c.Names, owners, path)
+	shorten := func(text string) string { return fmt.Sprintf("%.300s", words.OneLine(text)) }
+	return MappedOwners{c.Owners, strings.Join(words.Each(owners, m.Owner), " "), words.Each(m.Warnings, shorten)}
+}
+
+// owners returns the owners of a state at the destination. They keep their numbers until its node has tried it.
+func (t Destination) owners(c Choice) MappedOwners {
+	if t.Mapped.From == c.Owners {
+		return t.Mapped
+	}
+	return MappedOwners{From: c.Owners, To: c.Owners}
 }
 
 // InspectDestination returns the facts about a path on this host. The path and the folders above it may be missing.
@@ -170,7 +195,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 		fmt.Sprintf("found %s free beside %s, expected %s", words.Bytes(float64(t.Free)), t.Inspected, words.Bytes(float64(wanted))),
 		"make room, or end a drill on that node: the present data stays beside the restored data")
 
-	others := slices.DeleteFunc(strings.Fields(c.Owners), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
+	others := slices.DeleteFunc(strings.Fields(t.owners(c).To), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
 	add(len(others) > 0, true, "the recovery point has files of "+words.Some(others)+" (user:group), but the node would restore them as its own",
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
 	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
@@ -193,10 +218,15 @@ func (t Destination) KeyObstacles(c Choice) []words.Obstacle {
 
 // Warnings returns the facts that an operator must know before a state is restored at the destination.
 func (t Destination) Warnings(c Choice) (all []string) {
+	owners := t.owners(c)
+	if t.Chown { // otherwise the files are those of the node, or there is an obstacle
+		all = append(all, owners.Warnings...)
+	}
 	user := fmt.Sprint(" ", t.User, ":")
-	ownsNoFile := c.Owners != "" && !strings.Contains(" "+c.Owners, user)
+	ownsNoFile := owners.To != "" && !strings.Contains(" "+owners.To, user)
 	if t.Server == nil && t.User != 0 && ownsNoFile {
-		all = append(all, fmt.Sprintf("the restored files belong to %s (user:group), but %s to the user %d, who may not be able to use them", c.Owners, t.Inspected, t.User))
+		cause := fmt.Sprintf("the restored files belong to %s (user:group), but %s to the user %d, who may not be able to use them", owners.To, t.Inspected, t.User)
+		all = append(all, fmt.Sprintf("%s: if the application runs as that user, run chown -hR %d %s afterwards", cause, t.User, t.Inspected))
 	}
 	if t.Bound != "" {
 		all = append(all, "the mounts "+t.Bound+" go on showing the former data: mount them again after the run")

@@ -42,8 +42,13 @@ func (p *Prepared) warn(text string) {
 //
 // dir must be missing, or come from a call with the same choice. Files then continue, and a database starts again.
 func (d Dataset) Fetch(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
+	return d.fetchFor(ctx, c, dir, "", p)
+}
+
+// fetchFor is Fetch for data that a service will use at a path. That is empty in a drill, whose sandbox has one user.
+func (d Dataset) fetchFor(ctx context.Context, c Choice, dir, path string, p *meter.Progress) (Prepared, error) {
 	d = d.AsOf(c.AsOf)
-	result, err := d.fetch(ctx, c, dir, p)
+	result, err := d.fetch(ctx, c, dir, path, p)
 	return result, d.explain(ctx, c.Store, err)
 }
 
@@ -96,7 +101,7 @@ func (d Dataset) NotRestored() []string {
 	return words.Each(slices.Concat(d.Exclude, cmp.Or(d.PlacesCopy(), new(Dataset)).Exclude), exclude.Pattern.String)
 }
 
-func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
+func (d Dataset) fetch(ctx context.Context, c Choice, dir, path string, p *meter.Progress) (Prepared, error) {
 	stored, i, err := d.openChosen(ctx, c)
 	if err != nil {
 		return Prepared{}, err
@@ -105,7 +110,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *meter.Progr
 	if db, is := d.method().(databaseMethod); is {
 		return db.fetch(ctx, stored, i, c, dir, p)
 	}
-	o := backup.RestoreOptions{To: dir, Overwrite: true}
+	o := backup.RestoreOptions{To: dir, Overwrite: true, FinalPath: path}
 	if d.PlacesCopy() != nil { // a file that looks like a copy would be deleted again, because the other stores lack it
 		o.Without = store.CopyAttributes()
 	}
@@ -114,7 +119,7 @@ func (d Dataset) fetch(ctx context.Context, c Choice, dir string, p *meter.Progr
 
 // Prepare is Fetch, and makes the result ready for its service. A database is then a fenced primary.
 func (d Dataset) Prepare(ctx context.Context, c Choice, dir string, p *meter.Progress) (Prepared, error) {
-	result, err := d.Fetch(ctx, c, dir, p)
+	result, err := d.fetchFor(ctx, c, dir, cmp.Or(d.replacedBy(dir), dir), p)
 	if err != nil || !d.traits().hasLog {
 		return result, err
 	}
@@ -162,6 +167,11 @@ func fetchFiles(ctx context.Context, stored storedPoints, point backup.Point, o 
 	}
 	result := Prepared{LastCommit: point.Time, Size: point.Size, Files: point.Files}
 	result.warn(pointWarning(point, ""))
+	if o.FinalPath != "" {
+		for _, text := range files.Unmapped {
+			result.warn(text)
+		}
+	}
 	if len(files.Inexact) > 0 {
 		result.warn("restored without some attributes: " + words.Some(words.Each(files.Inexact, failure)))
 	}

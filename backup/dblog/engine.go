@@ -120,6 +120,8 @@ type Replayed struct {
 	Events int
 	// Unlogged reports that PostgreSQL had unlogged tables, whose rows are in no backup.
 	Unlogged bool
+	// Unmapped has a warning if this host lacks the user of the server, so that its files keep their number.
+	Unmapped []string
 }
 
 // Restore describes the restore of a database.

@@ -31,6 +31,7 @@ import (
 // were committed until r.At.
 func (p *postgreSQL) Restore(ctx context.Context, r Restore) (Replayed, error) {
 	return p.restore(ctx, r, func(_ dataDirectory, w *segments) (err error) {
+		w.done.Unmapped = unmappedOwner(p.serverUser(), w.uid, r.To)
 		w.done.Start, err = startCommand(r.To)
 		return err
 	})
@@ -135,6 +136,14 @@ func owner(h *tar.Header) (uid, gid int) {
 		return h.Uid, h.Gid
 	}
 	return uid, gid
+}
+
+// unmappedOwner returns the warnings about a data directory that has got a number, instead of the user with a name.
+func unmappedOwner(name string, uid int, dir string) []string {
+	if uid == os.Geteuid() { // without CAP_CHOWN, no other account has got it
+		return nil
+	}
+	return backup.MapOwners(&backup.Accounts{Users: map[string]string{strconv.Itoa(uid): name}}, nil, dir).Warnings
 }
 
 func write(root *os.Root, name string, mode fs.FileMode, from io.Reader) error {

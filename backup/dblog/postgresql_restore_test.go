@@ -29,3 +29,11 @@ func TestStartCommandIsQuoted(t *testing.T) {
 		t.Errorf("found %s, want %s", got, want)
 	}
 }
+
+func TestMissingUserOfTheServerIsNamed(t *testing.T) {
+	for name, want := range map[string]int{"root": 0, "no-such-user": 1} {
+		if got := unmappedOwner(name, 4711, "/srv/data"); len(got) != want {
+			t.Errorf("%s: found the warnings %q, expected %d", name, got, want)
+		}
+	}
+}

@@ -313,6 +313,9 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 		if result.Machine != nil {
 			p.linef("The disks are sparse raw images. %s still names the disks of the source: see docs/machines.md before you start it.", backup.DefinitionFile)
 		}
+		for _, text := range result.Unmapped {
+			p.linef("Warning: %s.", safe(text))
+		}
 	})
 	failures := func(all []backup.Failure) []string {
 		return words.Each(all, func(f backup.Failure) string { return f.Path + ": " + f.Error })
@@ -367,6 +370,9 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		}
 		if result.Unproven != "" {
 			p.linef("Warning: %s.", safe(result.Unproven))
+		}
+		for _, text := range result.Unmapped {
+			p.linef("Warning: %s.", safe(text))
 		}
 		if result.Unlogged {
 			p.linef("Unlogged tables are restored empty. To list them: SELECT oid::regclass FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'")

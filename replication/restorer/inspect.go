@@ -39,6 +39,9 @@ func (p *place) inspectOnce(want desired) {
 	resolved, _ := safepath.Resolve(want.at.Path) // the inspection reports a refused link
 	path := cmp.Or(resolved, want.at.Path, p.r.folder)
 	f := facts{Destination: p.r.inspect(want.dataset, path)}
+	var tried replication.Choice
+	p.locked(func() { tried = p.tried })
+	f.Mapped = tried.MapOwners(path)
 	if want.dataset.Machine() != nil {
 		f.Destination = replication.Destination{Key: f.Key, KeyError: f.KeyError}
 	}

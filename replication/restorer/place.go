@@ -58,7 +58,8 @@ type place struct {
 	inspected string // the target that facts describes
 	facts     facts
 	trials    []Trial
-	results   []TrialResult // one for each of trials
+	results   []TrialResult      // one for each of trials
+	tried     replication.Choice // of the last trial
 	former    []FormerData
 	waiting   string             // see Boot
 	exports   map[string]*export // by ID

@@ -98,6 +98,7 @@ func (p *place) try(ctx context.Context, c replication.Choice) error {
 	if want.target() == "" {
 		return errors.New("the place has left its configuration")
 	}
+	p.locked(func() { p.tried = c })
 	defer p.inspectOnce(want)
 	err := p.r.try(want.dataset, ctx, c)
 	if m := want.dataset.Machine(); m != nil && err == nil {

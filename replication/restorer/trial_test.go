@@ -2,6 +2,7 @@ package restorer
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -36,6 +37,18 @@ func TestTrialChangesNothing(t *testing.T) {
 		}
 		r.expectEvents("try", "try")
 		r.expect("", "data=old")
+	})
+}
+
+func TestTrialMapsOwners(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.start()
+		c, a := task("", false).Choice, r.asker(true)
+		r.must(json.Unmarshal([]byte(`{"owners": "4711:0", "names": {"users": {"4711": "root"}}}`), &c))
+		r.must(a.Try(context.Background(), "remote", c))
+		if got := a.Places()[0].Mapped; got.From != c.Owners || got.To != "0:0" {
+			t.Errorf("found %+v, expected the number of root", got)
+		}
 	})
 }
 
