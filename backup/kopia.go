@@ -247,6 +247,9 @@ type note struct {
 	Overlap string `json:"overlap,omitempty"`
 	// CopiedTo is the time to which that copy was complete, if that is known and before the Time of the point; else zero.
 	CopiedTo time.Time `json:"copied_to,omitzero"`
+	// Excluded has the patterns of the files that the point lacks, also those of a copy that writes its source.
+	// It is empty if there are none, and nil if they are not recorded.
+	Excluded []string `json:"excluded,omitzero"`
 	// Dependencies are the first files outside of the source that its images need.
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Position is that in the log of a database from which a restore needs it.
@@ -425,7 +428,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
 		p.ServerNeeds, p.Transactions, p.Tables = from.ServerNeeds, from.Transactions, from.Tables
-		p.Overlap, p.CopiedTo = overlap, from.CopiedTo
+		p.Overlap, p.CopiedTo, p.Excluded = overlap, from.CopiedTo, from.Excluded
 		p.Owners, p.Holes = files.needs.result()
 		p.Names = files.needs.names()
 		if files.machine != nil {

@@ -38,6 +38,8 @@ type Source struct {
 	MaxChange *float64
 	// Exclude has the entries of a directory that are left out.
 	Exclude exclude.Patterns
+	// Excluded is that of Point.
+	Excluded []string
 	// Overlap returns Point.Overlap when all files are read. It may be nil.
 	Overlap func(context.Context) string
 	// CopiedTo is that of Point.

@@ -176,6 +176,9 @@ func (r *restores) assess(ctx context.Context, status policy.Status) (assessment
 		} else if s.Warning != "" {
 			a.warnings = append(a.warnings, s.Dataset+": "+s.Warning)
 		}
+		if text := s.Excluded.Text(s.Dataset); text != "" {
+			a.warnings = append(a.warnings, text)
+		}
 		if report, reported := r.place(r.plan.restorable(s.Dataset)); reported {
 			a.warnings = append(a.warnings, words.Each(report.Warnings(s.Choice), func(w string) string { return s.Dataset + ": " + w })...)
 		}
@@ -304,9 +307,6 @@ func (r *restores) warnings() (list []string) {
 	for _, d := range words.Each(r.run.RestoredFiles(), r.plan.restorable) {
 		if place, _ := d.PlaceAt(string(r.run.To)); r.run.inPlace() && place.Stop == nil && len(r.plan.Fence.Exec) == 0 {
 			list = append(list, "neither stop nor a hook fence stops the users of "+d.Name+": restart them after the run, or they may write to the former data")
-		}
-		if left := d.NotRestored(); len(left) > 0 {
-			list = append(list, fmt.Sprintf("%s is restored without the files of exclude (%s)", d.Name, words.Some(left)))
 		}
 	}
 	if !r.run.earlier() {

@@ -39,6 +39,8 @@ type Choice struct {
 	// Doubtful reports that a later state than the latest one was lost or may be hidden, although the chosen store has
 	// nothing better. Warning says why. A run can only take this state, but a drill must not pass with it.
 	Doubtful bool `json:"-"`
+	// Excluded describes the files that the recovery point lacks.
+	Excluded Exclusion `json:"excluded,omitzero"`
 
 	// The other fields are for Destination.Obstacles.
 	Size    int64  `json:"size_bytes,omitempty"`
@@ -151,6 +153,7 @@ func utcSecond(t time.Time) string { return t.UTC().Format(time.DateTime) }
 type pointCopy struct {
 	method
 	dataset, store, key string
+	settings            Dataset
 	points              []backup.Point // the latest first; at least one
 	state               State
 	timelines           dblog.Timelines
@@ -219,7 +222,7 @@ func (d Dataset) readCopy(ctx context.Context, from string, at time.Time) (c poi
 		return c, backup.ErrNone
 	}
 	c = pointCopy{method: d.method(), dataset: d.Name, store: from, key: stored.Options().Key.Fingerprint(), points: stored.list, asOf: d.asOf}
-	c.unlisted = unlisted
+	c.settings, c.unlisted = d, unlisted
 	c.markDamaged(d.damaged)
 	c.state, err = m.state(ctx, stored)
 	c.hidden = c.state.Versions.Hidden
@@ -370,7 +373,7 @@ func (s pointCopy) choice(p backup.Point) Choice {
 		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
-		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo, Names: p.Names.Of(p.Owners),
+		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo, Names: p.Names.Of(p.Owners), Excluded: s.settings.exclusionOf(p),
 	}
 }
 

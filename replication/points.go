@@ -225,7 +225,7 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point backup.Poin
 		}
 		from, err := backup.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
-		from.Exclude = m.Exclude
+		from.Exclude, from.Excluded = m.Exclude, held.excluded(m.Dataset)
 		from.Overlap, from.CopiedTo = held.inconsistency, r.copiedTo(ctx, held, began)
 		from.Finish = func(ctx context.Context) error { return r.job.confirmDirection(ctx, r.direction, r.home) }
 		if err == nil || r.accept && errors.Is(err, backup.ErrEmpty) {
@@ -325,6 +325,8 @@ type RestoredFiles struct {
 	Overlap string    `json:"overlap,omitempty"` // the run of a copy that makes it inconsistent
 	// Machine is nil unless the files are those of a machine.
 	Machine *backup.MachineNote `json:"machine,omitempty"`
+	// Excluded describes the files that the recovery point lacks.
+	Excluded Exclusion `json:"excluded,omitzero"`
 }
 
 func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Progress) (Restored, error) {
@@ -347,7 +349,7 @@ func (m pointMethod) restore(ctx context.Context, r RestoreRequest, p *meter.Pro
 	if err != nil {
 		return Restored{}, &IncompleteError{err}
 	}
-	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Overlap, point.Machine}}, nil
+	return Restored{Files: &RestoredFiles{files, point.ShownTime(), point.Changed, point.Overlap, point.Machine, m.exclusionOf(point)}}, nil
 }
 
 // chooseUnlessLost is choose, but fails if the request would have selected a lost recovery point.

@@ -11,9 +11,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // A copy is usable only between its runs. So the backup of a path holds the copies that write to
@@ -22,6 +24,7 @@ import (
 // heldCopy is a copy that writes to the path of a backup.
 type heldCopy struct {
 	dataset string
+	exclude exclude.Patterns // of that dataset
 	dir     string
 	store   store.Store
 	source  string       // the name of the store that the dataset is copied from
@@ -36,7 +39,7 @@ func (r *pointRun) holdCopies(ctx context.Context, path string) (held heldCopies
 	defer r.job.awaits("")
 	for _, d := range r.job.cfg.Datasets {
 		for _, dir := range d.directoriesAt(path) {
-			c := &heldCopy{dataset: d.Name, dir: dir}
+			c := &heldCopy{dataset: d.Name, exclude: d.Exclude, dir: dir}
 			now, err := r.job.dataset.trust.direction(ctx, d)
 			if err == nil {
 				c.source = cmp.Or(now.Source, d.Source.Name)
@@ -143,6 +146,23 @@ func (held heldCopies) inconsistency(ctx context.Context) string {
 		}
 	}
 	return ""
+}
+
+// excluded returns the patterns of the files that a backup of a dataset lacks. It is never nil.
+func (held heldCopies) excluded(d Dataset) []string {
+	// The path is not known as a folder of its copy, such as a snapshot without the marker.
+	if files := d.PlacesCopy(); files != nil && !slices.ContainsFunc(held, func(c *heldCopy) bool { return c.dataset == files.Name }) {
+		d.Exclude = slices.Concat(d.Exclude, files.Exclude)
+	}
+	all := words.Each(d.Exclude, exclude.Pattern.String)
+	for _, c := range held {
+		patterns, known := c.before.Excluded()
+		if !known && c.before.Phase != "" { // without a phase, no run writes there, so the folder lacks nothing
+			patterns = words.Each(c.exclude, exclude.Pattern.String)
+		}
+		all = append(all, patterns...)
+	}
+	return append([]string{}, words.Unique(all)...)
 }
 
 // copiedTo returns the earliest time to which one of the copies is complete. It is zero if none is known to be before began.

@@ -96,9 +96,34 @@ func IsDamage(err error) bool { return errors.Is(err, backup.ErrDamaged) }
 // RecordFolder is the name of the records and the trash in a place that is also a store.
 const RecordFolder = store.Folder
 
-// NotRestored returns the patterns of the files that the recovery points lack, or the copy from which they are made.
-func (d Dataset) NotRestored() []string {
-	return words.Each(slices.Concat(d.Exclude, cmp.Or(d.PlacesCopy(), new(Dataset)).Exclude), exclude.Pattern.String)
+// Exclusion describes the files that a recovery point lacks because of exclude. It is zero if none are known.
+type Exclusion struct {
+	Patterns string `json:"patterns,omitzero"` // the first of them
+	// Assumed reports that the recovery point has no record of them, so they are those of the present configuration.
+	Assumed bool `json:"assumed,omitzero"`
+}
+
+// exclusionOf returns the files that a recovery point lacks, or the copy from which it was made.
+func (d Dataset) exclusionOf(p backup.Point) Exclusion {
+	patterns := p.Excluded
+	if patterns == nil {
+		patterns = words.Each(slices.Concat(d.Exclude, cmp.Or(d.PlacesCopy(), new(Dataset)).Exclude), exclude.Pattern.String)
+	}
+	if len(patterns) == 0 {
+		return Exclusion{}
+	}
+	return Exclusion{fmt.Sprintf("%.300s", words.Some(patterns)), p.Excluded == nil}
+}
+
+// Text returns the sentence about the restore of a subject, such as a dataset, or "" if e is zero.
+func (e Exclusion) Text(subject string) string {
+	switch {
+	case e.Patterns == "":
+		return ""
+	case e.Assumed:
+		return fmt.Sprintf("%s may be restored without the files of exclude (%s): the backup has no record of its patterns", subject, e.Patterns)
+	}
+	return fmt.Sprintf("%s is restored without the files of exclude (%s)", subject, e.Patterns)
 }
 
 func (d Dataset) fetch(ctx context.Context, c Choice, dir, path string, p *meter.Progress) (Prepared, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/replication/meter"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // TestPrepareFiles has a second store that is missing, repeats the preparation, and then loses the stored blocks.
@@ -52,5 +53,42 @@ func TestPrepareFiles(t *testing.T) {
 	}
 	if _, got := d.Prepare(t.Context(), c, dir, &meter.Progress{}); err != nil || !errors.Is(got, backup.ErrDamaged) {
 		t.Errorf("without %d packs (%v): found %v, expected damage", len(packs), err, got)
+	}
+}
+
+// TestExclusionIsThatOfTheRecoveryPoint changes exclude after a backup.
+func TestExclusionIsThatOfTheRecoveryPoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	patterns := func(lines string) (all exclude.Patterns) {
+		for line := range strings.FieldsSeq(lines) {
+			p, err := exclude.Parse(line)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, p)
+		}
+		return all
+	}
+	for then, now := range map[string]string{"/media/": "", "": "/image"} {
+		r, _ := newPointRig(t)
+		r.dataset.Exclude = patterns(then)
+		if err := r.do(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		d, want := r.dataset, Exclusion{Patterns: then}
+		d.Exclude = patterns(now)
+		choices, err := Choose(t.Context(), []Dataset{d}, time.Time{})
+		if err != nil || choices[0].Excluded != want {
+			t.Errorf("found %+v, %v, expected %+v", choices, err, want)
+		}
+		done, err := d.Restore(t.Context(), RestoreRequest{To: t.TempDir()}, &meter.Progress{})
+		if err != nil || done.Files.Excluded != want {
+			t.Errorf("--to: found %+v, %v, expected %+v", done.Files, err, want)
+		}
+		if got := d.exclusionOf(backup.Point{}); got != (Exclusion{now, now != ""}) {
+			t.Errorf("without a record: found %+v, expected to assume %q", got, now)
+		}
 	}
 }

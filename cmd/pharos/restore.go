@@ -313,6 +313,9 @@ func (a *app) restoredFiles(result *replication.RestoredFiles, to string) error 
 		if result.Machine != nil {
 			p.linef("The disks are sparse raw images. %s still names the disks of the source: see docs/machines.md before you start it.", backup.DefinitionFile)
 		}
+		if text := result.Excluded.Text("The folder"); text != "" {
+			p.linef("%s.", safe(text))
+		}
 		for _, text := range result.Unmapped {
 			p.linef("Warning: %s.", safe(text))
 		}

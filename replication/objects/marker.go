@@ -3,6 +3,7 @@ package objects
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
 	"github.com/scloudstack/pharos/store"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // A backup may read the folder that a copy writes, from any node that has its path. So each tree
@@ -27,8 +29,9 @@ const (
 )
 
 const (
-	phaseHeader  = "X-Amz-Meta-Pharos-Phase"
-	targetHeader = "X-Amz-Meta-Pharos-Target"
+	phaseHeader   = "X-Amz-Meta-Pharos-Phase"
+	targetHeader  = "X-Amz-Meta-Pharos-Target"
+	excludeHeader = "X-Amz-Meta-Pharos-Exclude"
 
 	renewMarker = 10 * time.Second
 	pollMarker  = 250 * time.Millisecond
@@ -43,6 +46,24 @@ type Mark struct {
 	Target string // the name of the store for which it was set
 	ID     string // changes with each write
 	Time   time.Time
+
+	exclude string // see encodePatterns
+}
+
+// Excluded returns the patterns that the run has left out, and whether the marker has them.
+func (m Mark) Excluded() (patterns []string, known bool) {
+	err := json.Unmarshal([]byte(m.exclude), &patterns)
+	return patterns, err == nil
+}
+
+// encodePatterns returns the value of excludeHeader, or "" if an extended attribute may be too small for it.
+func encodePatterns(all exclude.Patterns) string {
+	const longest = 1500 // bytes
+	text, err := json.Marshal(all)
+	if err != nil || len(text) > longest {
+		return ""
+	}
+	return string(text)
 }
 
 // Active reports whether a run is changing the copy. An interrupted run no longer renews its marker.
@@ -54,13 +75,14 @@ func ReadMark(ctx context.Context, s store.Store, dataset string) (Mark, error) 
 	if errors.Is(err, store.ErrNotFound) {
 		return Mark{}, nil
 	}
-	return Mark{Phase(o.Header[phaseHeader]), o.Header[targetHeader], o.ETag, o.Modified}, err
+	return Mark{Phase(o.Header[phaseHeader]), o.Header[targetHeader], o.ETag, o.Modified, o.Header[excludeHeader]}, err
 }
 
 // marker sets the marker for one pass. It is nil unless the target is a tree.
 type marker struct {
 	store           store.Store
 	dataset, target string
+	exclude         string      // see encodePatterns
 	mayWait         func() bool // see Options
 	waiting         func(bool)  // see Options
 
@@ -75,7 +97,7 @@ func (m *marker) set(ctx context.Context, p Phase, condition string) error {
 	id := rand.Text()
 	_, err := m.store.Put(ctx, store.Write{
 		Key: MarkerKey(m.dataset), Body: strings.NewReader(id), Size: int64(len(id)), If: condition,
-		Header: map[string]string{phaseHeader: string(p), targetHeader: m.target},
+		Header: map[string]string{phaseHeader: string(p), targetHeader: m.target, excludeHeader: m.exclude},
 	})
 	return err
 }
@@ -162,7 +184,9 @@ func (m *marker) end(ctx context.Context, complete bool) {
 	case m.writing:
 		_ = m.set(ctx, Incomplete, "")
 	case complete: // nothing has changed, so a backup that is running stays consistent
-		if found, err := ReadMark(ctx, m.store, m.dataset); err == nil && (found.Phase != Complete || found.Target != m.target) {
+		found, err := ReadMark(ctx, m.store, m.dataset)
+		current := found.Phase == Complete && found.Target == m.target && found.exclude == m.exclude
+		if err == nil && !current {
 			_ = m.set(ctx, Complete, store.Unheld)
 		}
 	}

@@ -128,6 +128,7 @@ func NewPass(o Options) *Pass {
 	r.exclude = o.Exclude
 	if o.To.Store.IsTree() {
 		r.marker = &marker{store: o.To.Store, dataset: o.Dataset, target: o.Target, mayWait: o.MayWait, waiting: o.Waiting}
+		r.marker.exclude = encodePatterns(o.Exclude)
 	}
 	return r
 }

@@ -416,3 +416,16 @@ func TestDamageThatBeginsDuringARunIsBlocked(t *testing.T) {
 		t.Errorf("found %v and %d entries, expected a blocked run that keeps all 62", err, len(namesIn(t, m.to)))
 	}
 }
+
+func TestMarkerHasThePatternsOfTheLastRun(t *testing.T) {
+	m := newMirror(t, "/cache/")
+	m.shell("echo x >a")
+	for _, want := range []string{"/cache/", ""} {
+		m.mustRun()
+		mark, err := ReadMark(t.Context(), m.options.To.Store, "files")
+		if got, known := mark.Excluded(); err != nil || !known || strings.Join(got, " ") != want {
+			t.Errorf("found %q, %t, %v, expected %q", got, known, err, want)
+		}
+		m.options.Exclude = nil
+	}
+}
