@@ -60,15 +60,20 @@ func (r *Replica) acceptsSigner(s *Sealed, from policy.NodeID, now time.Time) bo
 	if knownKey {
 		return true
 	}
-	learnsKey := r.cfg.Newcomer(now) && !r.ring.lists(s.former)
-	if learnsKey {
+	// A node must not sign for another node with its own key. But it may have kept that key in a rename.
+	_, configured := r.ring.keys[author]
+	keyOfOther := configured && r.ring.lists(s.former)
+	if r.cfg.Newcomer(now) && !keyOfOther {
 		return true
+	}
+	detail := fmt.Sprintf("it is forged, unless %s had that key only while %s was away. In that case, reset the data folder of %[2]s", author, r.cfg.Self)
+	if keyOfOther {
+		detail = fmt.Sprintf("it is forged, unless %s has passed its key to another node. In that case, give that node a new key, then reset the data folder of %s",
+			author, r.cfg.Self)
 	}
 	r.note(Note{
 		Kind: NoteRefused, Node: s.countBy, From: from, Key: s.Entry.EntryKey(),
-		Title: fmt.Sprintf("%s, countersigned by %s, refused", s, s.countBy),
-		Detail: fmt.Sprintf("it is forged, unless %s had that key only while %s was away. In that case, reset the data folder of %[2]s",
-			author, r.cfg.Self),
+		Title: fmt.Sprintf("%s, countersigned by %s, refused", s, s.countBy), Detail: detail,
 	})
 	return false
 }
