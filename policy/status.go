@@ -289,6 +289,7 @@ type DrainStatus struct {
 	Suspended     bool          `json:"suspended,omitempty"`
 	Frees         []string      `json:"frees,omitempty"`     // endpoints that become eligible when it ends soon
 	Endpoints     []string      `json:"endpoints,omitempty"` // for a node: keys of the endpoints whose announcers are all drained
+	Problem       string        `json:"problem,omitzero"`    // why it has no effect; "" if its object is configured
 }
 
 // GateStatus is the state of a gate.

@@ -367,7 +367,7 @@ func (p *page) orders(d policy.Status, now time.Time) {
 		t.add(cs(yellow, "override"), c(o.Key), c(o.Override.Text()), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, o.Expired))
 	}
 	for _, o := range d.Drains {
-		t.add(cs(yellow, "drain"), c(o.Key), c(""), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, false))
+		t.add(cs(yellow, "drain"), c(o.Key), c(words.Prefix("no effect: ", o.Problem)), orderOrigin(policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Given, o.Expires, now, o.Suspended, false))
 	}
 	for _, g := range d.Gates {
 		t.add(c("gate"), c(g.Gate), gateState(g), gateOrigin(g, now))

@@ -91,11 +91,11 @@ func (n *Node) rollBack(ctx context.Context) error {
 	restored := *n.trial.previous
 	restored.loaded = clock()
 	n.manager.reloading()
-	rev, names, err := n.replaceDeployment(ctx, &restored, s.running)
+	rev, preview, err := n.replaceDeployment(ctx, &restored, s.running)
 	if err != nil {
 		return err
 	}
-	n.record(ctx, deployRecords("machine", "not confirmed: the previous one was restored", s.running, &restored, names)...)
+	n.record(ctx, deployRecords("machine", "not confirmed: the previous one was restored", s.running, &restored, preview.Names)...)
 	n.trial.previous = nil
 	n.updateState(func(s *nodeState) { s.confirmBy, s.rolledBack = time.Time{}, clock() })
 	n.saveZones(ctx)

@@ -59,9 +59,10 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 		err = n.markTrial(next)
 	}
 	var interrupted policy.Problems
+	var preview decide.ConfigPreview
 	if err == nil {
 		interrupted = n.sessionWarnings(next.settings)
-		rev, result.Names, err = n.replaceDeployment(ctx, next, before)
+		rev, preview, err = n.replaceDeployment(ctx, next, before)
 	}
 	if err != nil {
 		rejected, isRejected := errors.AsType[*api.Rejected](err)
@@ -76,8 +77,8 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 		return result, err
 	}
 	n.saveZones(context.WithoutCancel(ctx))
-	result.Revision = rev.Number
-	result.Warnings = slices.Concat(next.warnings, interrupted)
+	result.Revision, result.Names = rev.Number, preview.Names
+	result.Warnings = slices.Concat(next.warnings, interrupted, orderWarnings(next.settings, preview))
 	for i := range next.zones {
 		z := &next.zones[i]
 		result.Warnings = append(result.Warnings, n.state().overrideWarningsOf(z, before)...)
@@ -148,32 +149,37 @@ func (n *Node) needRestart(before, next *config.Settings) policy.Problems {
 	return ps
 }
 
-// previewConfig returns the answers that another configuration would change.
-func (n *Node) previewConfig(ctx context.Context, cfg *policy.Config) ([]policy.PreviewName, error) {
-	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) []policy.PreviewName { return s.PreviewConfig(cfg, now) })
+// previewConfig returns the effect of another configuration on answers and orders.
+func (n *Node) previewConfig(ctx context.Context, cfg *policy.Config) (decide.ConfigPreview, error) {
+	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) decide.ConfigPreview { return s.PreviewConfig(cfg, now) })
+}
+
+// orderWarnings returns a warning for each order that loses its object with a configuration.
+func orderWarnings(s *config.Settings, preview decide.ConfigPreview) policy.Problems {
+	return words.Each(preview.Warnings, func(text string) policy.Problem { return policy.Problem{File: s.Path, Text: text} })
 }
 
 // replaceDeployment changes all parts to the next deployment, or none, while no order runs. It
-// returns the answers that it changed. Once it has begun, it continues if the client disconnects.
-func (n *Node) replaceDeployment(ctx context.Context, next, before *deployment) (*policy.Revision, []policy.PreviewName, error) {
+// returns the effect of the change. Once it has begun, it continues if the client disconnects.
+func (n *Node) replaceDeployment(ctx context.Context, next, before *deployment) (*policy.Revision, decide.ConfigPreview, error) {
 	n.prepare(next)
 	if err := n.deploying.lock(ctx); err != nil {
-		return nil, nil, err
+		return nil, decide.ConfigPreview{}, err
 	}
 	defer n.deploying.unlock()
-	names, err := n.previewConfig(ctx, next.settings.Policy)
+	preview, err := n.previewConfig(ctx, next.settings.Policy)
 	if err != nil {
-		return nil, nil, err
+		return nil, decide.ConfigPreview{}, err
 	}
 	if err := n.applyParts(next.settings, before.settings); err != nil {
-		return nil, nil, &api.Rejected{Subject: "configuration " + next.settings.Path, Problems: policy.ProblemsOf(err)}
+		return nil, decide.ConfigPreview{}, &api.Rejected{Subject: "configuration " + next.settings.Path, Problems: policy.ProblemsOf(err)}
 	}
 	rev, err := n.deploy(ctx, next, true)
 	if err != nil {
 		n.restoreParts(len(n.parts), before.settings)
-		return nil, nil, api.ErrUnavailable.Errorf("%w", err)
+		return nil, decide.ConfigPreview{}, api.ErrUnavailable.Errorf("%w", err)
 	}
-	return rev, names, nil
+	return rev, preview, nil
 }
 
 // Confirm ends the trial of a configuration and keeps it.
@@ -258,10 +264,12 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 		}
 	}
 	result.Refused = slices.Concat(result.Refused, n.needRestart(before.settings, settings), settings.UnknownProfiles(), n.earlyKeySteps(ctx, settings, nil))
-	result.Names, err = n.previewConfig(ctx, settings.Policy)
+	preview, err := n.previewConfig(ctx, settings.Policy)
 	if err != nil {
 		return result, err
 	}
+	result.Names = preview.Names
+	result.Warnings = append(result.Warnings, orderWarnings(settings, preview)...)
 	result.Unjudged, err = queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.UncheckedService {
 		return s.UncheckedServices(settings.Policy)
 	})

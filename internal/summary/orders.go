@@ -27,7 +27,11 @@ func (v *view) orderProblems() []Problem {
 		}
 	}
 	for _, d := range v.Drains {
-		if len(d.Frees) > 0 {
+		switch {
+		case d.Problem != "" && !d.Suspended:
+			add(policy.AlarmOrderIneffective, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s by %s has no effect", object(d.Key), d.Author),
+				words.Capital(d.Problem)+". After a rename, drain the new name. Then end this drain.", undrain(&d), d.Given)
+		case len(d.Frees) > 0:
 			add(policy.AlarmOrderExpiring, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), v.minute(d.Expires)),
 				fmt.Sprintf("Then %s can get traffic again.", shorten(d.Frees)), &policy.Order{Kind: policy.KindDrain, Key: d.Key, For: 4 * time.Hour}, d.Given)
 		}

@@ -328,6 +328,9 @@ func (s *state) orders() any {
 	for _, o := range s.Decision.Drains {
 		add("drain", o.Key, policy.ParseScope(o.Key).Object(), policy.AuthorText(o.Author, o.Countersigner), o.Reason, o.Expires, o.Suspended)
 		list[len(list)-1].EndURL = s.orderURL(policy.Order{Kind: policy.KindDrain, Key: o.Key, Clear: true})
+		if o.Problem != "" {
+			list[len(list)-1].Until = "no effect"
+		}
 	}
 	for _, g := range s.Decision.Gates {
 		if !g.Changed.IsZero() {

@@ -81,9 +81,15 @@ func weightText(members []policy.WeightStatus) string {
 	return strings.Join(words.Each(members, func(w policy.WeightStatus) string { return fmt.Sprint(w.Weight) }), ":")
 }
 
+// ConfigPreview is the effect of a reload.
+type ConfigPreview struct {
+	Names    []policy.PreviewName
+	Warnings []string
+}
+
 // PreviewConfig is the dry run of a reload. It returns the names whose answers change, appear or
-// disappear.
-func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) []policy.PreviewName {
+// disappear, and a warning for each order that loses its object.
+func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) ConfigPreview {
 	base := s.fork()
 	Step(base, Tick{}, now)
 	after := base.fork()
@@ -94,7 +100,7 @@ func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) []policy.Previe
 			list = append(list, p)
 		}
 	}
-	return list
+	return ConfigPreview{Names: list, Warnings: base.strayWarnings(after)}
 }
 
 // UncheckedServices returns the services that would depend on new targets of unknown health, in the

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -29,11 +30,12 @@ func (s *State) Status(now time.Time) policy.Status {
 	for _, v := range s.orders.overrides {
 		st.Overrides = append(st.Overrides, s.overrideStatus(v, now))
 	}
+	vips := sync.OnceValue(s.ix.byVIP)
 	for _, d := range s.orders.drains {
 		st.Drains = append(st.Drains, policy.DrainStatus{
 			Key: d.Key, Stamp: d.Stamp, Author: d.Author, Countersigner: d.Countersigner, Reason: d.Reason, Given: d.Stamp.Time(),
 			Age: now.Sub(d.Stamp.Time()), Expires: d.Expires, Suspended: d.suspended != "", Frees: s.orders.freedByDrain[d.Key],
-			Endpoints: s.endpointsDrainedBy(offScope(d.Entry)),
+			Endpoints: s.endpointsDrainedBy(offScope(d.Entry)), Problem: s.missingObject(offScope(d.Entry), vips),
 		})
 	}
 	for _, r := range s.ix.gates {

@@ -57,6 +57,9 @@ func (s *story) status() {
 	}
 	for _, d := range st.Drains {
 		s.say("drain %s by %s age=%v suspended=%v", d.Key, d.Author, d.Age, d.Suspended)
+		if d.Problem != "" {
+			s.say("  no effect: %s", d.Problem)
+		}
 	}
 	for _, g := range st.Gates {
 		s.say("gate %s open=%v", g.Gate, g.Open)

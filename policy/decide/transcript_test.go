@@ -128,7 +128,11 @@ func (s *story) command(f []string) {
 	case f[0] == "reload":
 		cfg := s.cfg
 		s.cfg = emptyConfig()
-		for _, n := range s.state.PreviewConfig(&cfg, s.now) {
+		preview := s.state.PreviewConfig(&cfg, s.now)
+		for _, w := range preview.Warnings {
+			s.say("warning: %s", w)
+		}
+		for _, n := range preview.Names {
 			s.say("would change %s: %s → %s", n.Name, n.Before, n.After)
 		}
 		for _, u := range s.state.UncheckedServices(&cfg) {
