@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
@@ -9,6 +10,7 @@ import (
 )
 
 // sessionAlarmAfter is the time after which a BGP or BFD session that is down is an alarm.
+// A BGP session that stays up for less time is flapping.
 const sessionAlarmAfter = 30 * time.Second
 
 // Sites locates the node and the routers.
@@ -29,6 +31,15 @@ func LeftoverAlarm(vip netip.Addr) policy.AlarmStatus {
 	}
 }
 
+// sessionAlarm returns the alarm of a session that is down or flapping.
+func sessionAlarm(p PeerStatus, state string, sites Sites) policy.AlarmStatus {
+	return policy.AlarmStatus{
+		Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + p.Address.String(), Since: cmp.Or(p.FlappingSince, p.Since),
+		DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
+		Fault:     policy.Fault{Title: fmt.Sprintf("the BGP session with %s %s", p.Address, state), Reason: p.LastError},
+	}
+}
+
 // Alarms returns the alarms of sessions and VIPs. reasons has the cause of the low preference of
 // each VIP; a low preference without a cause is intended.
 func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time) []policy.AlarmStatus {
@@ -39,15 +50,12 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 	}
 	for _, p := range s.Peers {
 		peer, lasts := p.Address.String(), now.Sub(p.Since) >= sessionAlarmAfter
+		flaps := !p.FlappingSince.IsZero()
 		switch {
 		case lasts && !p.Up:
-			add(policy.AlarmStatus{
-				Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + peer, Since: p.Since, DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
-				Fault: policy.Fault{
-					Title:  "the BGP session with " + peer + " is down",
-					Reason: p.LastError,
-				},
-			})
+			add(sessionAlarm(p, "is down", sites))
+		case flaps:
+			add(sessionAlarm(p, "is flapping", sites))
 		case lasts && p.BFD != "" && p.BFD != "up" && p.BFDError == "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
@@ -58,7 +66,7 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 				Remedy: "check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 			})
 		}
-		if lasts && p.BFDError != "" { // also without a session: some routers require BFD first
+		if (lasts || flaps) && p.BFDError != "" { // also without a session: some routers require BFD first
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
 				Fault:  policy.Fault{Title: "no BFD with " + peer, Reason: "this node can't use the port of BFD", Error: p.BFDError},

@@ -32,6 +32,10 @@ func TestAlarms(t *testing.T) {
 			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is down: hold timer expired"},
 		},
 		{
+			name: "flapping", peer: PeerStatus{Up: true, Since: now, FlappingSince: old, LastError: "prefix limit"},
+			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is flapping: prefix limit"},
+		},
+		{
 			name: "BFD is down, and too many routes", peer: PeerStatus{Up: true, Since: old, BFD: "down", RoutesReceived: maxReceived + 1},
 			want: []string{
 				"bgp-bfd-down bfd/10.1.0.1 no BFD with 10.1.0.1: the router notices a dead node only after the hold time: " +

@@ -202,7 +202,7 @@ func (s *server) status() []PeerStatus {
 		history := s.sessions.get(address)
 		status := PeerStatus{
 			Address: address, ASN: is.ASN, Source: is.from, State: sessionStates[p.State.SessionState],
-			Up: history.up, Since: history.since, LastError: history.fault.text,
+			Up: history.up, Since: history.since, FlappingSince: history.flappingSince(time.Now()), LastError: history.fault.text,
 		}
 		if is.bfd != nil {
 			session, err := is.bfd.state()

@@ -19,6 +19,34 @@ type session struct {
 	up    bool
 	since time.Time // of the last change of up
 	fault fault     // the last fault
+
+	// A series of ends lasts until the session stays up for sessionAlarmAfter.
+	ends              int
+	firstEnd, lastEnd time.Time
+}
+
+// flapEnds is the number of ends in a series that is more than a restart and a reload.
+const flapEnds = 3
+
+// countEnd records the end of the session, which is still up.
+func (s *session) countEnd(at time.Time) {
+	if s.ends == 0 || s.stable(at) {
+		s.ends, s.firstEnd = 0, at
+	}
+	s.ends++
+	s.lastEnd = at
+}
+
+func (s *session) stable(now time.Time) bool { return s.up && now.Sub(s.since) >= sessionAlarmAfter }
+
+// flappingSince returns the first end of a session that has kept ending for sessionAlarmAfter; zero
+// if it has not, or is stable again.
+func (s *session) flappingSince(now time.Time) time.Time {
+	lasts := s.ends >= flapEnds && s.lastEnd.Sub(s.firstEnd) >= sessionAlarmAfter
+	if !lasts || s.stable(now) {
+		return time.Time{}
+	}
+	return s.firstEnd
 }
 
 // fault is the reason why a session ended or could not start.
@@ -58,6 +86,9 @@ func (s *sessions) changed(peer netip.Addr, up bool, reason string, at time.Time
 	is := s.all[peer]
 	if is == nil || is.up == up {
 		return
+	}
+	if !up {
+		is.countEnd(at)
 	}
 	is.up, is.since = up, at
 	s.wake()

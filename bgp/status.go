@@ -46,6 +46,9 @@ type PeerStatus struct {
 	BFD       string    `json:"bfd,omitempty"`        // "up", "init" or "down"; empty without BFD
 	BFDError  string    `json:"bfd_error,omitempty"`  // why this node can't use the port of BFD
 
+	// FlappingSince is the first end of a session that keeps ending; zero once it has been up for 30 s.
+	FlappingSince time.Time `json:"flapping_since,omitzero"`
+
 	RoutesSent     int `json:"routes_sent"`
 	RoutesReceived int `json:"routes_received"` // all of them are rejected; see maxReceived
 }

@@ -49,6 +49,9 @@ func (p *page) bgp(s *api.BGPStatus, now time.Time) {
 	}
 	p.table(peers)
 	for _, peer := range s.Peers {
+		if peer.Up && !peer.FlappingSince.IsZero() {
+			p.linef("The session with %s has been flapping for %s%s", peer.Address, since(now, peer.FlappingSince), words.Prefix(": ", peer.LastError))
+		}
 		if peer.BFDError != "" {
 			p.linef("No BFD with %s: %s", peer.Address, peer.BFDError)
 		}

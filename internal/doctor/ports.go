@@ -217,9 +217,16 @@ func (d *doctor) bgpSessions() {
 		return
 	}
 	for _, p := range d.Status.BGP.Peers {
+		remedy := "allow tcp port 179, and compare the ASN and the password with those of the router"
+		if p.LastError != "" { // it names the setting, which may be another
+			remedy = "correct that cause; the log of the router may have details"
+		}
 		f := passed("the session is established")
-		if !p.Up {
-			f = failed("the session is down"+words.Prefix(": ", p.LastError), "allow tcp port 179, and compare the ASN and the password with those of the router")
+		switch {
+		case !p.Up:
+			f = failed("the session is down"+words.Prefix(": ", p.LastError), remedy)
+		case !p.FlappingSince.IsZero():
+			f = failed("the session is flapping"+words.Prefix(": ", p.LastError), remedy)
 		}
 		d.add("BGP "+p.Address.String(), f)
 	}
