@@ -103,6 +103,7 @@ var receivedFaults = map[notification]string{
 	{2, 2}:  "wrong ASN: the router expects another ASN from this node",
 	{2, 3}:  "the router rejects the BGP identifier of this node: another neighbor has the same one",
 	{2, 6}:  "the router rejects the hold time",
+	{2, 7}:  "the router requires other capabilities: check that it has the address family of this session activated for this node",
 	{4, 0}:  "the router received no message within the hold time",
 	{6, 1}:  "the router's prefix limit for this node is exceeded",
 	{6, 2}:  "the router's operator shut the session down",

@@ -242,5 +242,24 @@ func (s *server) peerChanged(event *apiutil.WatchEventMessage_PeerEvent, at time
 	case api.PeerState_DISCONNECT_REASON_READ_FAILED, api.PeerState_DISCONNECT_REASON_WRITE_FAILED:
 		reason = "the router closed the connection"
 	}
-	s.sessions.changed(event.Peer.State.NeighborAddress, event.Peer.State.SessionState == packet.BGP_FSM_ESTABLISHED, reason, at)
+	peer, up := event.Peer.State.NeighborAddress, event.Peer.State.SessionState == packet.BGP_FSM_ESTABLISHED
+	family, name := packet.RF_IPv6_UC, "IPv6"
+	if peer.Is4() {
+		family, name = packet.RF_IPv4_UC, "IPv4"
+	}
+	if up && !offersFamily(event.Peer.State.RemoteCap, family) {
+		// No route can be sent on this session, so it counts as down.
+		s.sessions.failed(peer, fault{text: "the router does not offer " + name + " unicast: activate that address family and capability negotiation for this node"})
+		return
+	}
+	s.sessions.changed(peer, up, reason, at)
+}
+
+// offersFamily reports whether the capabilities of a router include an address family. GoBGP adds
+// IPv4 for a router that names none.
+func offersFamily(capabilities []packet.ParameterCapabilityInterface, family packet.Family) bool {
+	return slices.ContainsFunc(capabilities, func(c packet.ParameterCapabilityInterface) bool {
+		offer, ok := c.(*packet.CapMultiProtocol)
+		return ok && offer.CapValue == family
+	})
 }

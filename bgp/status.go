@@ -39,7 +39,7 @@ type PeerStatus struct {
 	ASN     uint32     `json:"asn"`
 	Source  netip.Addr `json:"source,omitzero"` // this node's address in the session; invalid without a route to the router
 
-	Up        bool      `json:"up"`                   // the session is established
+	Up        bool      `json:"up"`                   // the session is established, with the address family of the peer
 	Since     time.Time `json:"since"`                // the session is up or down since then
 	State     string    `json:"state"`                // name from RFC 4271 in lower case: "established", "active" ...
 	LastError string    `json:"last_error,omitempty"` // why the session is down, or was the last time; empty if it never was
