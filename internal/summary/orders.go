@@ -200,7 +200,7 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 			case f.Code == policy.AlarmMessagesRejected:
 				p.Cause, p.Node, p.Command = f.Cause, f.Peer, "pharos cluster key show"
 				p.Fault = policy.Fault{Title: fmt.Sprintf("The other nodes reject messages of %s", f.Peer), Detail: f.Headline()}
-				p.Advice = fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload.", f.Peer)
+				p.Advice = v.rejectionAdvice(f.Peer)
 			case f.Shared:
 				p.Cause, p.Title = f.Cause, words.Capital(f.Title)
 				if f.Local && r.Node != v.Node {
@@ -224,6 +224,14 @@ func (v *view) faultProblems(reports []NodeReport) []Problem {
 		}
 	}
 	return oneOfEach(list)
+}
+
+// rejectionAdvice returns the next step for a node whose messages are rejected.
+func (v *view) rejectionAdvice(node policy.NodeID) string {
+	if !slices.ContainsFunc(v.Members, func(m policy.MemberStatus) bool { return m.Node == node }) {
+		return "It is not in the configuration. If it was removed or renamed, stop it: the alarm ends 2 minutes after its last message."
+	}
+	return fmt.Sprintf("If its key or disk was replaced, copy its new key to nodes.%s.public_key on every node, and reload.", node)
 }
 
 // adviseUndrain sets the next step for a pair that stays out of sync because the site of its

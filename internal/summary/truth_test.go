@@ -387,3 +387,14 @@ func TestStuckRollbackIsNoProgress(t *testing.T) {
 	own := NodeReport{Runs: []ActiveRun{run}, Faults: []policy.AlarmStatus{stuck}}
 	wantOnScreen(t, screenOf(threeSites(1), own), "Switchover can't be undone\n", "Repair the cause.", "!--watch")
 }
+
+// A node that has left the configuration has no key there that an operator could correct.
+func TestRejectedMessagesOfAFormerNode(t *testing.T) {
+	for node, want := range map[policy.NodeID]string{"edge-b": "nodes.edge-b.public_key", "former": "It is not in the configuration"} {
+		fault := policy.AlarmStatus{Cause: "entries/refused/" + string(node), Peer: node, Code: policy.AlarmMessagesRejected}
+		list := New(threeSites(1), []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{fault}}}).Problems
+		if len(list) != 1 || !strings.Contains(list[0].Advice, want) {
+			t.Errorf("found %+v, expected the advice %q", list, want)
+		}
+	}
+}
