@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -98,7 +99,6 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 	if err := d.files.give("."); err != nil {
 		return done, err
 	}
-	r.Base = base
 	var source mariaSettings
 	if files {
 		from, err = d.unpackFiles(ctx, base)
@@ -108,6 +108,7 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		r.Base = strings.NewReader("")
 	} else {
 		source = dumpSettings(base)
+		r.Base = io.MultiReader(strings.NewReader(dropRoot), base)
 		err = d.install(ctx, source)
 	}
 	if err = cmp.Or(err, d.configure(source)); err != nil {

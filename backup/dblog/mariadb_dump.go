@@ -3,6 +3,7 @@ package dblog
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -13,8 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/go-sql-driver/mysql"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
 )
@@ -39,6 +38,7 @@ type dumpedTable struct {
 	name    string // quoted, with the database
 	history bool
 	locked  bool // it has no snapshots, so it is read under the lock
+	shared  bool // the server of a restore has rows in it, which stay
 	columns []dumpedColumn
 }
 
@@ -246,23 +246,47 @@ func (d *dump) begin(ctx context.Context) error {
 	return d.writeTables(ctx, &d.lockedRows, true)
 }
 
+// readDefinitions writes the statements before and after the rows, in an order in which a server accepts them.
 func (m *mariaDB) readDefinitions(ctx context.Context, d *dump) error {
 	names, err := list(ctx, d.snapshot, userDatabases)
 	if err != nil {
 		return err
 	}
-	withTriggers, err := list(ctx, d.snapshot, "SELECT DISTINCT trigger_schema FROM information_schema.triggers WHERE trigger_schema NOT IN "+systemDatabases)
-	if err == nil && len(withTriggers) > 0 {
-		err = m.dumpDefinitions(ctx, &d.after, withTriggers, "--triggers", "--no-create-info", "--no-create-db")
-	}
+	views, err := d.readViews(ctx)
 	if err != nil {
 		return err
 	}
-	if err := d.readServerState(ctx); err != nil {
+	d.before.WriteString(loadSession)
+	if err := cmp.Or(d.readServerState(ctx), d.writeDefiners(ctx)); err != nil {
 		return err
 	}
-	// --insert-ignore keeps the accounts that a new server has already.
-	return m.dumpDefinitions(ctx, &d.before, names, "--skip-triggers", "--routines", "--events", "--system=users,servers", "--insert-ignore")
+	dropSequences, err := d.writeSequences(ctx)
+	if err != nil {
+		return err
+	}
+	// --insert-ignore keeps the foreign servers that a new server has already.
+	tables, err := m.dumpDefinitions(ctx, names, views, "--skip-triggers", "--routines", "--events", "--system=servers", "--insert-ignore")
+	if err != nil {
+		return err
+	}
+	// A column can have an invalid date as its default.
+	d.before.WriteString(strings.Replace(tables, "SQL_MODE='NO_AUTO_VALUE_ON_ZERO'", "SQL_MODE='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'", 1))
+	d.writeViews(views)
+	if err := cmp.Or(d.writeAccounts(ctx), m.writeTriggers(ctx, d, views)); err != nil {
+		return err
+	}
+	d.after.WriteString(dropSequences)
+	return nil
+}
+
+func (m *mariaDB) writeTriggers(ctx context.Context, d *dump, views []dumpedView) error {
+	databases, addColumns, dropColumns, err := d.triggerNeeds(ctx)
+	if err != nil || len(databases) == 0 {
+		return err
+	}
+	triggers, err := m.dumpDefinitions(ctx, databases, views, "--triggers", "--no-create-info", "--no-create-db")
+	d.after.WriteString(addColumns + triggers + dropColumns)
+	return err
 }
 
 // onlyControl matches the statements in a log of rows that change no definition.
@@ -289,13 +313,19 @@ func (d *dump) keptDefinitions(ctx context.Context) bool {
 	return true
 }
 
-func (m *mariaDB) dumpDefinitions(ctx context.Context, to io.Writer, databases []string, options ...string) error {
+// dumpDefinitions returns the output of mariadb-dump for some databases, without their views.
+func (m *mariaDB) dumpDefinitions(ctx context.Context, databases []string, views []dumpedView, options ...string) (string, error) {
+	for _, v := range views {
+		options = append(options, "--ignore-table="+v.database+"."+v.name)
+	}
 	options = append(options, "--no-data", "--no-tablespaces", "--skip-lock-tables", "--skip-comments", "--default-character-set=utf8mb4", "--databases", "--")
 	cmd, err := m.command(ctx, "mariadb-dump", append(options, databases...)...)
 	if err != nil {
-		return err
+		return "", err
 	}
-	return runProgram(cmd, to)
+	var output strings.Builder
+	err = runProgram(cmd, &output)
+	return output.String(), err
 }
 
 const dumpedColumns = `SELECT table_schema, table_name, column_name, data_type, IFNULL(generation_expression, '')
@@ -398,7 +428,7 @@ func (d *dump) writeTables(ctx context.Context, w io.Writer, locked bool) error 
 			continue
 		}
 		err := t.write(ctx, d.snapshot, w)
-		if server, is := errors.AsType[*mysql.MySQLError](err); is && slices.Contains(crashedNumbers, server.Number) {
+		if hasNumber(err, crashedNumbers...) {
 			err = fmt.Errorf("%w: %s", err, repairAdvice(t.name))
 		}
 		if err != nil {
@@ -424,7 +454,11 @@ func (t dumpedTable) write(ctx context.Context, from *sql.Conn, w io.Writer) err
 		return err
 	}
 	defer func() { _ = rows.Close() }()
-	insert := "INSERT INTO " + t.name + " (" + strings.Join(names, ", ") + ") VALUES\n"
+	verb := "INSERT"
+	if t.shared {
+		verb = "INSERT IGNORE"
+	}
+	insert := verb + " INTO " + t.name + " (" + strings.Join(names, ", ") + ") VALUES\n"
 	statement := []byte(insert)
 	for more := rows.Next(); more; {
 		if err := rows.Scan(targets...); err != nil {

@@ -63,8 +63,15 @@ func (d *dump) readTimeZones(ctx context.Context) error {
 	}
 	// One statement of about 4 MB: a system table can't be filled from another table (error 1428).
 	d.before.WriteString("DELIMITER ;;\nIF NOT EXISTS (SELECT 1 FROM mysql.time_zone_name) THEN\n")
-	for _, name := range []string{"time_zone", "time_zone_transition", "time_zone_transition_type", "time_zone_leap_second", "time_zone_name"} {
-		t := dumpedTable{name: "mysql." + name}
+	err := d.writeSystemTables(ctx, "time_zone", "time_zone_transition", "time_zone_transition_type", "time_zone_leap_second", "time_zone_name")
+	d.before.WriteString("END IF;;\nDELIMITER ;\n")
+	return err
+}
+
+// writeSystemTables writes the rows of tables in the database mysql.
+func (d *dump) writeSystemTables(ctx context.Context, names ...string) error {
+	for _, name := range names {
+		t := dumpedTable{name: "mysql." + name, shared: true}
 		for row, err := range query(ctx, d.snapshot, "SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = 'mysql' AND table_name = '"+name+"'") {
 			if err != nil {
 				return err
@@ -75,6 +82,5 @@ func (d *dump) readTimeZones(ctx context.Context) error {
 			return fmt.Errorf("dump %s: %w", t.name, err)
 		}
 	}
-	d.before.WriteString("END IF;;\nDELIMITER ;\n")
 	return nil
 }

@@ -226,7 +226,7 @@ func (d *staged) writeStatements(ctx context.Context, to io.Writer) error {
 			return err
 		}
 		defer func() { _ = dump.Close() }()
-		parts = append(parts, strings.NewReader("DROP USER root@localhost;\n"), dump) // the dump keeps existing accounts
+		parts = append(parts, strings.NewReader(dropRoot), dump)
 	}
 	if _, err := io.Copy(to, io.MultiReader(append(parts, strings.NewReader(beforeLog))...)); err != nil {
 		return err
@@ -254,7 +254,6 @@ func (c counted) Write(p []byte) (int, error) {
 
 // keepFence makes the server start with a fence and without a role in a pair: see deploy/databases/mariadb-init.sql.
 func (m *mariaDB) keepFence(ctx context.Context) (warnings []string, err error) {
-	const noTable = 1146
 	client, err := m.open()
 	if err != nil {
 		return nil, err
@@ -262,8 +261,7 @@ func (m *mariaDB) keepFence(ctx context.Context) (warnings []string, err error) 
 	defer func() { _ = client.Close() }()
 	for i, statement := range []string{"REPLACE INTO pharos.fence VALUES (TRUE)", "DELETE FROM pharos.pair", "DELETE FROM pharos.event_note"} {
 		_, err := client.ExecContext(ctx, statement)
-		e, is := errors.AsType[*mysql.MySQLError](err)
-		if missing := is && e.Number == noTable; err != nil && !missing {
+		if missing := hasNumber(err, noTable); err != nil && !missing {
 			return nil, fmt.Errorf("%s: %w", statement, err)
 		} else if missing && i == 0 {
 			warnings = append(warnings, "the server accepts writes as soon as it starts, because the backup lacks deploy/databases/mariadb.sql")

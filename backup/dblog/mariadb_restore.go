@@ -85,6 +85,8 @@ const (
 	// The transactions have the numbers of the former server, which this server may have used for others.
 	// The server must accept all tables and changes that it has accepted there.
 	beforeBase = "SET SESSION sql_log_bin = 0, max_statement_time = 0, wait_timeout = 86400, innodb_strict_mode = OFF, system_versioning_alter_history = KEEP;\n"
+	// dropRoot precedes a dump in a server that the restore has installed, because a dump keeps existing accounts.
+	dropRoot = "DROP USER root@localhost;\n"
 	// The log can grant any role, which only an administrator of that role may do.
 	beforeLog = `
 SET NAMES utf8mb4;
