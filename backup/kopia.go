@@ -277,6 +277,8 @@ type note struct {
 	Inexact string `json:"inexact,omitempty"`
 	// ServerNeeds is the setting without which no server can load a dump, such as "innodb_page_size = 32768"; mostly empty.
 	ServerNeeds string `json:"server_needs,omitempty"`
+	// TableKeys is the file or plugin with the keys of a server that encrypts its data at rest. No backup has those keys.
+	TableKeys string `json:"table_keys,omitzero"`
 	// Serial grows with each recovery point, also if a clock is wrong.
 	Serial uint64 `json:"serial,omitempty"`
 	// Suspect is the change that exceeded Source.MaxChange; nil for a good recovery point.
@@ -428,6 +430,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.note = note{Dataset: r.options.Dataset, Sent: r.storage.sent.Load() - sent, Changed: files.changed, Single: from.info != nil && !from.info.IsDir(), Position: from.position}
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
 		p.ServerNeeds, p.Transactions, p.Tables = from.ServerNeeds, from.Transactions, from.Tables
+		p.TableKeys = from.TableKeys
 		p.Overlap, p.CopiedTo, p.Excluded = overlap, from.CopiedTo, from.Excluded
 		p.Owners, p.Holes = files.needs.result()
 		p.Names = files.needs.names()

@@ -23,6 +23,7 @@ type Source struct {
 	Method, Version, Server, Inexact, ServerNeeds string
 	Transactions                                  uint64
 	Tables                                        int64
+	TableKeys                                     string
 	// Replaces reports whether another server has taken the place of that of the latest good base backup. It may be nil.
 	Replaces func(History) bool
 

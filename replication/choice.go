@@ -57,6 +57,8 @@ type Choice struct {
 	Machine *machine.Needs `json:"machine,omitempty"`
 	// ServerNeeds is that of backup.Point.
 	ServerNeeds string `json:"server_needs,omitempty"`
+	// TableKeys is that of backup.Point.
+	TableKeys string `json:"table_keys,omitzero"`
 
 	unverified bool // the state in the store does not cover the log
 }
@@ -373,7 +375,8 @@ func (s pointCopy) choice(p backup.Point) Choice {
 		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
-		Single: p.Single, ServerNeeds: p.ServerNeeds, CopiedTo: p.CopiedTo, Names: p.Names.Of(p.Owners), Excluded: s.settings.exclusionOf(p),
+		Single: p.Single, ServerNeeds: p.ServerNeeds, TableKeys: p.TableKeys, CopiedTo: p.CopiedTo,
+		Names: p.Names.Of(p.Owners), Excluded: s.settings.exclusionOf(p),
 	}
 }
 

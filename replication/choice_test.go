@@ -240,6 +240,9 @@ func TestDoubtfulLatestState(t *testing.T) {
 }
 
 func TestObstaclesOfDestination(t *testing.T) {
+	withKeys := func(keys string) *dblog.Installation {
+		return &dblog.Installation{Versions: []string{"10.11"}, TableKeys: keys}
+	}
 	server := func(present string, versions ...string) *dblog.Installation {
 		return &dblog.Installation{Title: "PostgreSQL", Versions: versions, Present: present}
 	}
@@ -254,6 +257,9 @@ func TestObstaclesOfDestination(t *testing.T) {
 		{Destination{Free: 50, Compresses: true}, Choice{Size: 100}, "found 50 B free", false},
 		{Destination{Free: 50}, Choice{Size: 100, Holes: 90}, "", false},
 		{Destination{}, Choice{ServerNeeds: "innodb_page_size = 8192"}, "the dump needs a server with innodb_page_size = 8192", true},
+		{Destination{Server: withKeys("")}, Choice{TableKeys: "/etc/keys"}, "needs the keys in /etc/keys", false},
+		{Destination{Server: withKeys("/etc/keys")}, Choice{TableKeys: "/etc/keys"}, "", false},
+		{Destination{Server: withKeys("/etc/keys")}, Choice{TableKeys: "/etc/keys", Dump: true}, "without the encryption at rest", false},
 		{Destination{MountPoint: true}, Choice{}, "is a mount point", true},
 		{Destination{KeyError: "missing"}, Choice{Key: "k"}, "can't read the recovery key", true},
 		{Destination{Key: "other"}, Choice{Key: "k"}, "found the recovery key other", true},

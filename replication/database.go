@@ -242,6 +242,7 @@ func (m databaseMethod) storeBase(ctx context.Context, r *pointRun, base *dblog.
 	})
 	source.Method, source.Version, source.Server, source.Inexact = base.Method, base.Version, base.Server, base.Inexact
 	source.ServerNeeds, source.Transactions, source.Tables = base.ServerNeeds, base.Origin.Transactions, base.Tables
+	source.TableKeys = base.TableKeys
 	if !base.Origin.Restored && !r.accept {
 		// After a restore or another branch of the log, only the size may change freely.
 		source.MaxChange = new(1.0)

@@ -200,6 +200,12 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
 	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
 	if t.Server != nil {
+		// Not vital: the server may have other option files than the usual ones.
+		lacksKeys := c.TableKeys != "" && !c.Dump && t.Server.TableKeys != c.TableKeys
+		add(lacksKeys, false, "the base backup needs the keys in "+c.TableKeys+", which were not found in the options and files of this host",
+			"give the server there the same keys, at the same path, and the same options for encryption")
+		add(c.TableKeys != "" && c.Dump, false, "the dump is restored without the encryption at rest that its server had",
+			"encrypt the tables again afterwards, or back up with mariadb-backup")
 		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
 	}
 	return all

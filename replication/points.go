@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -144,10 +145,24 @@ func pointWarning(p backup.Point, label string) string {
 	if p.ServerNeeds != "" {
 		all = append(all, label+"only --dsn-file can restore this dump, into a server with "+p.ServerNeeds)
 	}
+	if text := EncryptionWarning(p); text != "" {
+		all = append(all, label+text)
+	}
 	if text := machineWarning(p.Machine); text != "" {
 		all = append(all, text)
 	}
 	return strings.Join(all, "; ")
+}
+
+// EncryptionWarning returns the warning about a base backup of a server that encrypts its data at rest, or "".
+func EncryptionWarning(p backup.Point) string {
+	switch {
+	case p.TableKeys == "":
+		return ""
+	case strings.HasPrefix(p.Method, dblog.DumpMethod):
+		return "the server has keys for encryption at rest, but a restore of this dump to a directory is not encrypted"
+	}
+	return "the backup lacks the keys in " + p.TableKeys + ": the host of a restore needs them to read encrypted tables"
 }
 
 // create opens the repository of a run for writing. It creates the repository in the first run.

@@ -186,7 +186,9 @@ type BaseBackup struct {
 	Inexact string
 	// ServerNeeds is the setting without which no server can load a dump; empty if there is none.
 	ServerNeeds string
-	stop        func()
+	// TableKeys is the file or plugin with the keys of a server that encrypts its data at rest; empty if it has none.
+	TableKeys string
+	stop      func()
 }
 
 // Origin has the facts that tell the successor of a MariaDB server from a new server.

@@ -135,6 +135,10 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	if err := client.QueryRowContext(ctx, serverFacts).Scan(&version, &setUp, &applied, &current); err != nil {
 		return nil, err
 	}
+	keys, err := list(ctx, client, tableKeys)
+	if err != nil {
+		return nil, err
+	}
 	var tables int64
 	_ = client.QueryRowContext(ctx, tableBytes).Scan(&tables) // without statistics, only backups of one method are compared
 	// Before the copy begins: it may wait with a lock until it is read.
@@ -148,6 +152,7 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 		return nil, err
 	}
 	b.Version, b.Server, b.Tables = majorOfMariaDB(version), setUp, tables
+	b.TableKeys = strings.Join(keys, ", ")
 	b.Origin = Origin{Restored: m.restoreID != "", Replicated: applied != "", Transactions: transactions(current)}
 	return b, nil
 }
@@ -155,6 +160,11 @@ func (m *mariaDB) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 // serverFacts also selects the time of mariadb-install-db, because a server has no ID of its own.
 const serverFacts = `SELECT @@version, IFNULL(MIN(UNIX_TIMESTAMP(create_time)), ''), @@gtid_slave_pos, @@gtid_current_pos
 FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'global_priv'`
+
+// tableKeys selects BaseBackup.TableKeys. It has no row if the server has no keys.
+const tableKeys = `SELECT IFNULL(variable_value, CONCAT('the plugin ', plugin_name)) FROM information_schema.plugins
+LEFT JOIN information_schema.global_variables ON variable_name = 'file_key_management_filename'
+WHERE plugin_type = 'ENCRYPTION' AND plugin_status = 'ACTIVE'`
 
 // tableBytes opens no table, which could make the server repair it. So it counts only InnoDB. It is at least 1, because 0
 // means that the size is not known.

@@ -231,11 +231,24 @@ func (d serverDirectory) unpackFiles(ctx context.Context, base io.Reader) (logPo
 	if err != nil {
 		return logPosition{}, err
 	}
-	prepare := d.asOwner(ctx, "mariadb-backup", "--no-defaults", "--prepare", "--target-dir="+d.path)
-	if err := runProgram(prepare, nil); err != nil {
-		return logPosition{}, fmt.Errorf("%w\nmariadb-backup must have the version of the server that was copied", err)
+	if err := d.prepareFiles(ctx); err != nil {
+		return logPosition{}, err
 	}
 	return positionOfFiles(d.files.Root)
+}
+
+// prepareFiles makes the unpacked files consistent.
+func (d serverDirectory) prepareFiles(ctx context.Context) error {
+	const options = "prepare.cnf"
+	layout, err := d.files.ReadFile(layoutFile)
+	if err = cmp.Or(err, d.files.put(options, safeLayout(layout))); err != nil {
+		return err
+	}
+	argv := prepareCommand(d.path, options)
+	if err := runProgram(d.asOwner(ctx, argv[0], argv[1:]...), nil); err != nil {
+		return fmt.Errorf("%w\nmariadb-backup needs the version of the server that was copied, and its keys if the files are encrypted", err)
+	}
+	return d.files.Remove(options)
 }
 
 // positionOfFiles returns the position in the log at which mariadb-backup has made the copy in a directory.

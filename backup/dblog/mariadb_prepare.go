@@ -56,7 +56,13 @@ func (*mariaDB) inspect(dir string) (found Installation) {
 		return slices.DeleteFunc(names, func(name string) bool { return installed(name) == nil })
 	}
 	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mariadb-backup")
-	found.Elsewhere, found.LogElsewhere = filesElsewhere(outputOf(mariaDBServer(), "--print-defaults"), dir)
+	defaults := outputOf(mariaDBServer(), "--print-defaults")
+	found.Elsewhere, found.LogElsewhere = filesElsewhere(defaults, dir)
+	keys := hostOptions(defaults)["file_key_management_filename"]
+	// The node may lack the right to look into the folder of the keys.
+	if _, err := os.Stat(keys); !errors.Is(err, os.ErrNotExist) {
+		found.TableKeys = keys
+	}
 	return found
 }
 
@@ -123,7 +129,18 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 }
 
 // layoutSetting matches the lines of layoutFile that describe the files. Others could load any library, or name any path.
-var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_\w+=.*)\n`)
+var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_\w+=.*|plugin_dir="/usr/[\w/-]+/plugin/?")\n`)
+
+// safeLayout returns an option file with the lines of a layoutFile that layoutSetting matches.
+func safeLayout(layout []byte) string {
+	return "[mysqld]\n" + strings.Join(layoutSetting.FindAllString(string(layout), -1), "")
+}
+
+// prepareCommand returns the command that makes the copy of files in a directory consistent. It needs a safeLayout in a
+// file of that directory, because that loads the keys of encrypted files.
+func prepareCommand(dir, layout string) []string {
+	return []string{"mariadb-backup", "--defaults-file=" + filepath.Join(dir, layout), "--prepare", "--target-dir=" + dir}
+}
 
 // stageBase writes a base backup, and returns its position in the log.
 func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
@@ -141,7 +158,7 @@ func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	}
 	d.Settings = source.String()
 	layout, err := d.ReadFile(layoutFile)
-	err = cmp.Or(err, d.put(layoutFile, "[mysqld]\n"+strings.Join(layoutSetting.FindAllString(string(layout), -1), "")),
+	err = cmp.Or(err, d.put(layoutFile, safeLayout(layout)),
 		d.removeMatches("*/*.isl", "*master*.info", "*relay-log*.info")) // links to tables of the live server, and its primaries
 	if err != nil {
 		return logPosition{}, err
@@ -166,7 +183,7 @@ func (d *staged) startMariaDB(ctx context.Context, account string, networked boo
 
 func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
 	first := program{
-		argv:  []string{"mariadb-backup", "--no-defaults", "--prepare", "--target-dir=" + d.path},
+		argv:  prepareCommand(d.path, layoutFile),
 		watch: func(messages []byte) { o.Progress(len(messages)) },
 	}
 	if d.Dump {

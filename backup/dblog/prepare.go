@@ -269,6 +269,8 @@ type Installation struct {
 	// Elsewhere are the options with which the server would open former files, and LogElsewhere would make it delete them.
 	Elsewhere    []string `json:"elsewhere,omitempty"`
 	LogElsewhere bool     `json:"log_elsewhere,omitempty"`
+	// TableKeys is the file with the keys for encryption at rest; empty if the options name none, or it is missing.
+	TableKeys string `json:"table_keys,omitzero"`
 }
 
 // Inspect returns the installation of an engine on this host. dir is its data directory, which may be missing.

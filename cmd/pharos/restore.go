@@ -243,6 +243,9 @@ func (a *app) warnOfPoint(p backup.Point, earlier []backup.Point) {
 	if p.Inexact != "" {
 		a.errPage().linef("Warning: the base backup of %s may not be exact: %s.", backup.FormatTime(p.ShownTime()), safe(p.Inexact))
 	}
+	if text := replication.EncryptionWarning(p); text != "" {
+		a.errPage().linef("Warning: %s.", safe(text))
+	}
 	for _, d := range p.Dependencies {
 		a.errPage().linef("Warning: the image %s needs %q, which is not in this recovery point.", safe(d.Image), d.Needs)
 	}
