@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -115,4 +116,33 @@ func TestRebuildThatDoesNotStart(t *testing.T) {
 	if copies := p.copies("city-a"); len(copies) != 2 {
 		t.Errorf("found the copies %s, expected another one", copies)
 	}
+}
+
+// TestRebuildWithFilesOfRoot leaves entries in the data directory that its owner can't copy or delete.
+func TestRebuildWithFilesOfRoot(t *testing.T) {
+	tier.System(t)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	const primary = "10.1.0.3:5432"
+	p.sql("remote", "SELECT pg_promote()")
+	for file, mode := range map[string]os.FileMode{"postgresql.auto.conf.bak": 0o600, "bak/readable": 0o644} {
+		path := filepath.Join(p.dir, "city-a", file)
+		entry, _, _ := strings.Cut(file, "/")
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, mode)); err != nil {
+			t.Fatal(err)
+		}
+		for _, args := range []string{"--check " + primary, primary} {
+			script, out := p.startRebuild("city-a", args)
+			if err := script.How(); err == nil || !strings.Contains(out.String(), "city-a/"+entry) {
+				t.Errorf("%s: found %v, expected the name %s:\n%s", args, err, entry, out)
+			}
+		}
+		if _, err := p.try("city-a", "SELECT 1"); err != nil {
+			t.Fatalf("the rebuild has stopped the server: %v", err)
+		}
+		if err := os.RemoveAll(filepath.Join(p.dir, "city-a", entry)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.rebuild("city-a", primary)
 }
