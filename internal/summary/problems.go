@@ -481,7 +481,7 @@ func (v *view) standbyProblem(failed map[policy.SiteID]siteFailure) []Problem {
 	if len(p.Items) == 1 {
 		p.Title = fmt.Sprintf("The standby of %s at %s is down", p.Items[0].Name, site)
 	}
-	p.Advice = "A failover there would not help."
+	p.Advice = "A failover there would wait for it."
 	p.Command = explain(affected)
 	return []Problem{p}
 }
