@@ -94,11 +94,11 @@ func (s mariaSettings) lackedByHost(defaults, dir string) []string {
 	if set && value == "" { // an option without a value
 		value = "1"
 	}
-	missing := s.named(caseOfNames).without(mariaSettings{caseOfNames + "=" + value})
-	if datadir != dir || len(missing) == 0 {
+	own, source := caseOfNames+"="+cmp.Or(value, "0"), append(s.named(caseOfNames), caseOfNames+"=0")[0]
+	if datadir != dir || own == source {
 		return nil
 	}
-	return []string{"the server of this host lacks " + missing[0] + ", so applications may not find their tables: add it to its configuration"}
+	return []string{"the server of this host lacks " + source + ", so applications may not find their tables: add it to its configuration"}
 }
 
 // These conditions select the plugins that become settings. A dump installs its plugins by statements, which also
@@ -134,12 +134,15 @@ const (
 	settingsOfFiles = "pharos-settings.cnf"
 )
 
-// dumpSettings returns the settings of a dump. It leaves all of the dump in the reader.
+// dumpSettings returns the settings of a dump, or nil if it has no record of them. It leaves all of the dump in the reader.
 func dumpSettings(dump *bufio.Reader) mariaSettings {
 	head, _ := dump.Peek(4096) // the next read has the error too
-	_, rest, _ := strings.Cut(string(head), settingsOfDump)
+	_, rest, recorded := strings.Cut(string(head), settingsOfDump)
+	if !recorded {
+		return nil
+	}
 	line, _, _ := strings.Cut(rest, "\n")
-	return parseMariaSettings(line)
+	return append(mariaSettings{}, parseMariaSettings(line)...)
 }
 
 // filesSettings returns the settings of the copy of files in a directory.
@@ -154,10 +157,21 @@ func filesSettings(dir *os.Root) (mariaSettings, error) {
 // checkSettings returns an error unless a running server has the settings of a dump.
 func checkSettings(ctx context.Context, server session, wanted mariaSettings) error {
 	found, err := readSettings(ctx, server, pluginsOfDump)
-	if missing := wanted.without(found); err == nil && len(missing) > 0 {
+	if err != nil {
+		return err
+	}
+	return wanted.requireOf(found)
+}
+
+// requireOf returns an error unless the settings of a server equal those of a dump, if these are known.
+func (s mariaSettings) requireOf(server mariaSettings) error {
+	if missing := s.without(server); len(missing) > 0 {
 		return fmt.Errorf("the server lacks settings that the dump and its log need: start it with %s, or use --to", words.And(missing))
 	}
-	return err
+	if further := server.without(s); s != nil && len(further) > 0 {
+		return fmt.Errorf("the server has settings that the source of the dump did not have: start it without %s, or use --to", words.And(further))
+	}
+	return nil
 }
 
 // changedSettings returns the reason why the log no longer fits the last base backup, or "". It returns each change

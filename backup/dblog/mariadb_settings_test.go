@@ -1,8 +1,10 @@
 package dblog
 
 import (
+	"bufio"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -32,6 +34,18 @@ func TestSettingsThatAHostLacks(t *testing.T) {
 	} {
 		if got := (mariaSettings{"lower_case_table_names=1"}).lackedByHost("mariadbd would have been started with:\n"+options+" \n", dir); len(got) != want {
 			t.Errorf("%s: found %q, expected %d warnings", options, got, want)
+		}
+	}
+}
+
+func TestSettingsThatOnlyTheTargetHas(t *testing.T) {
+	dir, changed := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"lower_case_table_names=1"}
+	if got := (mariaSettings{}).lackedByHost("started with:\n--datadir="+dir+" --lower-case-table-names=1 \n", dir); len(got) != 1 {
+		t.Errorf("found %q, expected a warning about the host", got)
+	}
+	for head, accepted := range map[string]bool{"-- of an earlier build\n": true, settingsOfDump + " \n": false, settingsOfDump + " " + changed[0] + "\n": true} {
+		if err := dumpSettings(bufio.NewReader(strings.NewReader(head))).requireOf(changed); (err == nil) != accepted {
+			t.Errorf("%q: found %v", head, err)
 		}
 	}
 }
