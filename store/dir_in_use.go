@@ -64,7 +64,13 @@ func isCheckedAt(value []byte, s status) bool {
 
 // isTouched reports whether a file fits its record, but has a ctime that Pharos did not cause.
 func isTouched(f *os.File, s status, r record) bool {
-	return r.describes(s) && !r.hasOwnChangeTime(s) && !isCheckedAt(attribute(f, checkedAttribute), s)
+	return r.describes(s) && !r.hasOwnChangeTime(s) && !isCheckedAt(attribute(f, checkedAttribute), s) && mayNote(f)
+}
+
+// mayNote reports whether this process can note the check of a file. Other files keep their record:
+// each listing would read them, and they are seldom changed in place.
+func mayNote(f *os.File) bool {
+	return unix.Faccessat(unix.AT_FDCWD, safepath.Name(f), unix.W_OK, unix.AT_EACCESS) == nil
 }
 
 // noteChecked notes that a file has the content of its record now. After a failure, it stays touched.
@@ -124,11 +130,7 @@ func recordIn(in folder, name string, buffer []byte) record {
 // If it can do neither, the file stays touched.
 func checkContent(ctx context.Context, f *os.File, r record) {
 	before, err := statusOf(f)
-	if err != nil || before.size > largestChecked {
-		return
-	}
-	// Without the right to note the result, each listing would read the file.
-	if unix.Faccessat(unix.AT_FDCWD, safepath.Name(f), unix.W_OK, unix.AT_EACCESS) != nil {
+	if err != nil || before.size > largestChecked || !mayNote(f) {
 		return
 	}
 	etag, err := contentETag(ctx, f, before.size)

@@ -292,8 +292,14 @@ func (x *request) carryOut(ctx context.Context, dir Store, e Export, method stri
 }
 
 func (x *request) list(ctx context.Context, dir Store, prefix, after string) error {
-	out := bufio.NewWriterSize(x, 32<<10)
+	out, flushed := bufio.NewWriterSize(x, 32<<10), time.Now()
 	for o, err := range dir.List(ctx, prefix, after) {
+		if time.Since(flushed) > time.Second { // a listing that reads files must show the client its progress
+			flushed = time.Now()
+			if err := out.Flush(); err != nil {
+				return err
+			}
+		}
 		if u, skipped := errors.AsType[*UnlistedError](err); skipped {
 			o.Key = u.Key
 		} else if err != nil {
