@@ -7,7 +7,6 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 // A planned run needs only the source and the target. Any other member may be down, if an operator
@@ -57,34 +56,18 @@ func (r *databases) askForAbsent(all records) *Condition {
 		}
 	}
 	q := Question{Statements: r.statements(all)}
-	returned := slices.DeleteFunc(slices.Clone(q.Statements), func(s Statement) bool { return !r.run.disproved(s) })
-	if len(returned) == 0 {
+	// Without a role, the outage of a member only dates from the start of a node.
+	answered := slices.DeleteFunc(slices.Clone(q.Statements), func(s Statement) bool { return s.Role == "" })
+	c := r.askAgain(q, answered)
+	if c == nil {
 		return r.ask(q)
 	}
-	names := words.Each(returned, func(s Statement) string { return s.Instance.String() })
-	q.Warnings = []string{firstNames(names) + " answered after your confirmation, and may only be cut off now"}
 	for _, s := range r.sets {
 		if !r.run.Planned() && !s.restored && r.run.Promoting.IsZero() { // the target may have received more since
-			q.Losses = append(q.Losses, r.loss(s.target, all))
+			c.Question.Losses = append(c.Question.Losses, r.loss(s.target, all))
 		}
 	}
-	return &Condition{Text: "waiting for a confirmation", Question: &q}
-}
-
-// disproved reports whether the member in a new statement has answered since an operator last confirmed that it accepts
-// no writes.
-func (r *Run) disproved(s Statement) bool {
-	for _, c := range slices.Backward(r.Confirmed) {
-		i := slices.IndexFunc(c.Statements, func(confirmed Statement) bool { return confirmed.Instance == s.Instance })
-		if i < 0 {
-			continue
-		}
-		answered := s.Role != "" // otherwise, Since is only the start of a node
-		// The second comparison ends the questions if the clock of the measuring node is ahead.
-		newOutage := s.Since.After(c.At) && s.Since.After(c.Statements[i].Since)
-		return answered && newOutage
-	}
-	return false
+	return c
 }
 
 // sessionsRemain returns the reason why a confirmation for unreachable members is not in effect yet, or "".

@@ -313,6 +313,8 @@ func (r *databases) statements(all records) []Statement {
 		last := r.newestLag(m.Database.Name).Member(string(m.Site))
 		if last.Role != database.Unknown {
 			s.Role = string(last.Role)
+		} else if last.WasPrimary {
+			s.Role = string(database.Primary)
 		}
 		if !last.Known() && !last.Since.IsZero() {
 			s.Fault, s.Since = string(last.Reason), last.Since.UTC()

@@ -219,7 +219,7 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 		evidence = append(evidence, h.evidence(s))
 	}
 	c := unmet(reasons, words.Join(evidence, ", "), "")
-	if question := m.ask(doubts); c.Met && question != nil {
+	if question := cmp.Or(m.askAgain(doubts, doubts.Statements), m.ask(doubts)); c.Met && question != nil {
 		c = *question
 	}
 	c.restores = all

@@ -280,6 +280,19 @@ func TestUnreachableMachines(t *testing.T) {
 	w.expectEvents(t, boots("edge-r2"))
 }
 
+// TestConfirmationEndsWhenItsHypervisorAnswers has a host that was lost again after the confirmation.
+func TestConfirmationEndsWhenItsHypervisorAnswers(t *testing.T) {
+	confirmed := Statement{Instance: Instance{"web", "city-a"}, Fault: "edge-a is unreachable", Since: time.Unix(100, 0)}
+	x := &execution{run: &Run{Confirmed: []Confirmation{{Question: Question{Statements: []Statement{confirmed}}, At: time.Unix(110, 0)}}}}
+	for since, asks := range map[int64]bool{100: false, 105: false, 120: true} {
+		now := confirmed
+		now.Since = time.Unix(since, 0)
+		if c := x.askAgain(Question{Statements: []Statement{now}}, []Statement{now}); (c != nil) != asks {
+			t.Errorf("unreachable since %d: found %+v", since, c)
+		}
+	}
+}
+
 // TestSkippedStart starts the machines that have waited for a machine that never gets ready.
 func TestSkippedStart(t *testing.T) {
 	var paused Run

@@ -300,6 +300,18 @@ func (r *Run) Accepted() Question {
 	return all
 }
 
+// disproved reports whether the instance in a new statement has answered since an operator last confirmed that it accepts
+// no writes.
+func (r *Run) disproved(s Statement) bool {
+	for _, c := range slices.Backward(r.Confirmed) {
+		if i := slices.IndexFunc(c.Statements, func(confirmed Statement) bool { return confirmed.Instance == s.Instance }); i >= 0 {
+			// The second comparison ends the questions if the clock of the measuring node is ahead.
+			return s.Since.After(c.At) && s.Since.After(c.Statements[i].Since)
+		}
+	}
+	return false
+}
+
 // confirmedLoss returns the last confirmed loss of an object, or the zero value.
 func (r *Run) confirmedLoss(object string) (last policy.Loss) {
 	for _, l := range r.Accepted().Losses {

@@ -89,6 +89,22 @@ func (x *execution) ask(q Question) *Condition {
 	return &Condition{Text: "waiting for a confirmation", Question: &q}
 }
 
+// askAgain returns a condition that repeats a question if the outage in one of some statements has begun after its
+// confirmation; otherwise nil.
+func (x *execution) askAgain(q Question, statements []Statement) *Condition {
+	var names []string
+	for _, s := range statements {
+		if x.run.disproved(s) {
+			names = append(names, s.Instance.String())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	q.Warnings = []string{firstNames(names) + " answered after your confirmation, and may only be cut off now"}
+	return &Condition{Text: "waiting for a confirmation", Question: &q}
+}
+
 // mayChange returns an error if a planned run has no quorum, or if another node continues the run.
 func (x *execution) mayChange(ctx context.Context) error {
 	status, err := x.cluster.State(ctx)
