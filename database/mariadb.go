@@ -39,8 +39,10 @@ var MariaDB = Engine{
 // mariaSession is a connection to MariaDB.
 type mariaSession struct{ conn driver.Conn }
 
-func openMariaDB(ctx context.Context, dsn string) (session, error) {
-	cfg, _, err := ParseMariaDB(dsn)
+// openMariaDB opens a session with any account. It ignores the second line of an administrator: see controlMariaDB.
+func openMariaDB(ctx context.Context, text string) (session, error) {
+	dsn, _, _ := strings.Cut(text, "\n")
+	cfg, _, err := ParseMariaDB(strings.TrimSpace(dsn))
 	if err != nil {
 		return nil, &Error{InvalidDSN, err}
 	}

@@ -176,5 +176,5 @@ func (d *doctor) onePrimary(ctx context.Context, db database.Config) Finding {
 	case none != nil && len(none.Failed) == 0:
 		return failed(err, "promote a member, or "+db.Engine.OpenAdvice)
 	}
-	return notTested("the primary is unknown while members do not answer", "")
+	return notTested(fmt.Errorf("the primary is unknown: %w", err), "")
 }

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -45,5 +46,22 @@ databases:
 	expect(t, in, "databases",
 		row{"shopdb at east", Failed, "...connection refused...", "run ... on its host, let the server listen on that address, ..."},
 		row{"shopdb at west (monitor)", Failed, "...west.dsn...", "install the file that pharos databases setup shopdb writes for this node"},
-		row{"shopdb", NotTested, "the primary is unknown while members do not answer", ""})
+		row{"shopdb", NotTested, "the primary is unknown: ...connection refused...west.dsn...", ""})
+}
+
+// The DSN of a MariaDB administrator has a second line if the file has the account for replication.
+func TestPrimaryIsSoughtWithTheAccountOfAnAdministrator(t *testing.T) {
+	t.Parallel()
+	file := t.TempDir() + "/shopdb.credentials"
+	if err := os.WriteFile(file, []byte("admin pharos_admin secret\nreplication replicator secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	in := pairOf(t, "databases")
+	in.Settings.Node.Roles.Probe = false
+	db := &in.Settings.Databases.Databases[0]
+	db.Engine = database.MariaDB
+	db.Members = []database.Member{{Site: "a", Admin: database.Login{File: file, Address: "127.0.0.1:1", Purpose: database.Admin}}}
+	expect(t, in, "databases",
+		row{"shopdb at a", Failed, "...connection refused...", "..."},
+		row{"shopdb", NotTested, "the primary is unknown: ...connection refused...", ""})
 }
