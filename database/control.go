@@ -28,6 +28,8 @@ var (
 	ErrRebuild = errors.New("the server needs a rebuild")
 	// ErrUnreadableLog is an error of Follow. It is final only if a second attempt has it too.
 	ErrUnreadableLog = errors.New("it can't replay the log that it has received")
+	// ErrBacklog is the error of PrepareReplica for a replica whose replication must restart, while that would undo work.
+	ErrBacklog = errors.New("the replica is still applying the transactions that it has received")
 	// ErrPending is the error of a promotion that may still happen at any time. No other server must be
 	// opened then.
 	ErrPending = errors.New("the promotion is still pending")

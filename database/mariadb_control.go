@@ -191,21 +191,44 @@ const mariaQuickStop = `
     END FOR;
   END;`
 
+const mariaStopReceiving = "BEGIN NOT ATOMIC " + mariaQuickStop + " STOP SLAVE IO_THREAD; END"
+
 func (c mariaControl) follow(ctx context.Context, primary string) error {
 	sources, err := c.query(ctx, mariaReplication)
 	if err != nil {
 		return err
 	}
 	if mariaPrimary(sources) == primary {
-		if stopped, _ := stoppedReplication(sources[0]); stopped == "" {
+		stopped, _ := stoppedReplication(sources[0])
+		if stopped == "" {
 			return nil
 		}
+		applies := stopped == notConnected && mariaDelay(sources) == nil
+		if applies && errors.Is(c.awaitApplied(ctx), ErrBacklog) { // CHANGE MASTER TO would undo that work
+			return c.resume(ctx)
+		}
 	}
+	return c.changeSource(ctx, sources, primary)
+}
+
+// resume connects a replica with a backlog to its present primary again.
+func (c mariaControl) resume(ctx context.Context) error {
+	if err := c.fenceWaiting(ctx); err != nil {
+		return err
+	}
+	if err := c.unblock(ctx); err != nil { // an account that is rejected can be replaced only after the backlog
+		return err
+	}
+	return c.reconnect(ctx)
+}
+
+// changeSource makes a server with these sources replicate from a primary. It deletes the relay log.
+func (c mariaControl) changeSource(ctx context.Context, sources []row, primary string) error {
 	host, port, err := net.SplitHostPort(primary)
 	if err != nil {
 		return err
 	}
-	options := fmt.Sprintf("MASTER_HOST = '%s', MASTER_PORT = %s", host, port)
+	options := fmt.Sprintf("MASTER_HOST = '%s', MASTER_PORT = %s, %s", host, port, mariaHeartbeat)
 	if c.replication != "" {
 		options += ", " + c.replication
 	}
@@ -355,7 +378,7 @@ func (c mariaControl) applyReceived(ctx context.Context) error {
 				return err
 			}
 		}
-		if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" STOP SLAVE IO_THREAD; END"); err != nil {
+		if _, err := c.query(ctx, mariaStopReceiving); err != nil {
 			return err
 		}
 	}

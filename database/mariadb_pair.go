@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,14 +106,14 @@ BEGIN NOT ATOMIC
   SELECT paired, @@server_id AS server, @@gtid_binlog_state AS state;
 END`
 
-// pairSettings returns the result of mariaPairStatus, and the obstacles that WaitFor can't remove.
-func (c mariaControl) pairSettings(ctx context.Context) (status row, obstacles []words.Obstacle, err error) {
-	status, replica, obstacles, err := c.pairStatus(ctx)
+// pairObstacles returns the obstacles that WaitFor can't remove.
+func (c mariaControl) pairObstacles(ctx context.Context) ([]words.Obstacle, error) {
+	_, replica, obstacles, err := c.pairStatus(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	reviewed, err := c.reviewPair(ctx, replica)
-	return status, append(reviewed, obstacles...), err
+	return append(reviewed, obstacles...), err
 }
 
 func (c mariaControl) reviewPair(ctx context.Context, replica bool) ([]words.Obstacle, error) {
@@ -149,8 +150,7 @@ func (c mariaControl) pairStatus(ctx context.Context) (status row, replica bool,
 
 // waitFor can't name the replica: MariaDB accepts the confirmation of any.
 func (c mariaControl) waitFor(ctx context.Context, _ State) error {
-	_, obstacles, err := c.pairSettings(ctx)
-	if err := refusal(obstacles, err); err != nil {
+	if err := refusal(c.pairObstacles(ctx)); err != nil {
 		return err
 	}
 	if _, err := c.query(ctx, "CALL pharos.keep_role('primary')"); err != nil {
@@ -161,8 +161,7 @@ func (c mariaControl) waitFor(ctx context.Context, _ State) error {
 }
 
 func (c mariaControl) prepareReplica(ctx context.Context, _ string) (started string, err error) {
-	status, obstacles, err := c.pairSettings(ctx)
-	if err := refusal(obstacles, err); err != nil {
+	if err := refusal(c.pairObstacles(ctx)); err != nil {
 		return "", err
 	}
 	source, err := one(c.query(ctx, mariaReplication))
@@ -175,19 +174,63 @@ func (c mariaControl) prepareReplica(ctx context.Context, _ string) (started str
 	if _, err := c.query(ctx, "BEGIN NOT ATOMIC CALL pharos.keep_fence(TRUE); CALL pharos.keep_role('replica'); END"); err != nil {
 		return "", err
 	}
-	if status["confirms"] != "1" || source["Connect_Retry"] != "1" || source["Slave_heartbeat_period"] != "1.000" {
-		const reconnect = "BEGIN NOT ATOMIC " + mariaQuickStop + " STOP SLAVE; CHANGE MASTER TO MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 1; START SLAVE; END"
-		if _, err := c.query(ctx, reconnect); err != nil {
-			return "", err
-		}
-		if err := c.connected(ctx); err != nil {
-			return "", err
-		}
+	heartbeat, _ := strconv.ParseFloat(source["Slave_heartbeat_period"], 64) // the server sends 1.000, the driver returns 1
+	if source["Connect_Retry"] == "1" && heartbeat == 1 {
+		err = c.reconnect(ctx) // the settings of keep_role apply from the next connection
+	} else {
+		err = c.shortenTimers(ctx)
 	}
-	if status, err = one(c.query(ctx, mariaPairStatus)); err == nil && status["confirms"] != "1" {
+	if err != nil {
+		return "", err
+	}
+	status, err := one(c.query(ctx, mariaPairStatus))
+	if err == nil && status["confirms"] != "1" {
 		err = &Error{StatementFailed, errors.New("the replica does not confirm commits; the log of this server has the reason")}
 	}
 	return status["started"], err
+}
+
+// mariaHeartbeat is an option of CHANGE MASTER TO. That statement resets the period unless it has the option.
+const mariaHeartbeat = "MASTER_HEARTBEAT_PERIOD = 1"
+
+// shortenTimers makes a replica notice a lost connection and replace it quickly. It fails while the replica has a backlog:
+// CHANGE MASTER TO would undo the transaction in progress, and commits would wait until the relay log is fetched again.
+func (c mariaControl) shortenTimers(ctx context.Context) error {
+	if err := c.awaitApplied(ctx); err != nil {
+		return err
+	}
+	if _, err := c.query(ctx, mariaStopReceiving); err != nil {
+		return err
+	}
+	if err := c.awaitApplied(ctx); err != nil { // a long transaction has arrived since the first check
+		return cmp.Or(c.reconnect(ctx), err)
+	}
+	const change = "BEGIN NOT ATOMIC STOP SLAVE; CHANGE MASTER TO MASTER_CONNECT_RETRY = 1, " + mariaHeartbeat + "; START SLAVE; END"
+	if _, err := c.query(ctx, change); err != nil {
+		return err
+	}
+	return c.connected(ctx)
+}
+
+// awaitApplied returns ErrBacklog unless a replica applies all received transactions within a second. It ends no session.
+func (c mariaControl) awaitApplied(ctx context.Context) error {
+	source, err := one(c.query(ctx, mariaReplication))
+	if err != nil {
+		return err
+	}
+	r, err := one(c.query(ctx, "SELECT MASTER_GTID_WAIT("+mariaString(source["Gtid_IO_Pos"])+", 1) = 0 AS applied"))
+	if err == nil && r["applied"] != "1" {
+		return &Error{StatementFailed, ErrBacklog}
+	}
+	return err
+}
+
+// reconnect replaces the connection of a replica to its primary. The SQL thread continues, and so the relay log stays.
+func (c mariaControl) reconnect(ctx context.Context) error {
+	if _, err := c.query(ctx, "BEGIN NOT ATOMIC "+mariaQuickStop+" STOP SLAVE IO_THREAD; START SLAVE IO_THREAD; END"); err != nil {
+		return err
+	}
+	return c.connected(ctx)
 }
 
 // fenceWaiting fences a replica that still waits like the primary of a pair. When its waiting is

@@ -78,9 +78,8 @@ func (c *Control) WaitFor(ctx context.Context, replica State) error {
 }
 
 // PrepareReplica makes a replica confirm commits, reconnect quickly, and reject writes also after a restart.
-// If it is promoted, however late,
-// it waits for the other member. primary is the Name in the Condition of that member. The result is
-// PairState.Started.
+// If it is promoted, however late, it waits for the other member. primary is the Name in the Condition of
+// that member. The result is PairState.Started. The error may wrap ErrBacklog.
 func (c *Control) PrepareReplica(ctx context.Context, primary string) (started string, err error) {
 	err = c.change(func() (err error) {
 		started, err = c.server.prepareReplica(ctx, primary)

@@ -491,8 +491,12 @@ func (o *owner) rebuildCommand(v view, site policy.SiteID) string {
 // value.
 func (o *owner) repairFailure(d decision) words.Message {
 	for _, a := range d.actions {
-		if o.db.Failover.Other(a.Site) != "" && o.attempts[a].err != nil {
-			return words.Failure("the pair can't be brought in sync", o.attempts[a].err)
+		switch err := o.attempts[a].err; {
+		case o.db.Failover.Other(a.Site) == "", err == nil:
+		case errors.Is(err, database.ErrBacklog): // it ends by itself
+			return words.Message{Text: database.ErrBacklog.Error()}
+		default:
+			return words.Failure("the pair can't be brought in sync", err)
 		}
 	}
 	return words.Message{}

@@ -128,6 +128,14 @@ var cities = sites[:2]
 func otherCity(site string) string { return cities[1-slices.Index(cities, site)] }
 
 func startPair(t *testing.T, e engineOfPlan, config string) *pair {
+	p := launchPair(t, e, config)
+	p.awaitSync()
+	p.startClients("first")
+	return p
+}
+
+// launchPair starts the nodes, but no clients. It does not wait until the pair is in sync.
+func launchPair(t *testing.T, e engineOfPlan, config string) *pair {
 	e.network.distance(roundTrip)
 	p := &pair{cluster: newCluster(t, e.network), servers: e}
 	p.configure(strings.ReplaceAll(config, "ENGINE", e.name), e.dsn)
@@ -137,8 +145,6 @@ func startPair(t *testing.T, e engineOfPlan, config string) *pair {
 	t.Cleanup(p.printPromotionLogs)
 	p.startNodes()
 	p.rebuildMembers(e.rebuild)
-	p.awaitSync()
-	p.startClients("first")
 	return p
 }
 

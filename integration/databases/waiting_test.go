@@ -61,7 +61,11 @@ func (p twoServers) release(primary, replica string) string {
 	ctx, a, b := p.t.Context(), p.locked(primary), p.locked(replica)
 	first, err := a.InspectRole(ctx)
 	p.must(err)
-	started, err := b.PrepareReplica(ctx, first.Name)
+	var started string
+	testkit.Until(p.t, replica+" has no backlog", func() bool { // a voter repeats the release too
+		started, err = b.PrepareReplica(ctx, first.Name)
+		return !errors.Is(err, database.ErrBacklog)
+	})
 	p.must(err)
 	second, err := b.InspectRole(ctx)
 	p.must(errors.Join(err, a.WaitFor(ctx, second.State), a.Open(ctx)))
