@@ -155,11 +155,11 @@ func (d serverDirectory) install(ctx context.Context, source mariaSettings) erro
 
 // configure writes the settings.
 func (d serverDirectory) configure(source mariaSettings) error {
-	layout, err := d.files.ReadFile("backup-my.cnf") // the layout of the files, such as the page size
+	layout, err := d.files.ReadFile(layoutFile) // a dump has none
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return d.files.put(restoredSettings, string(layout)+"\n[mysqld]\n"+source.String()+isolated)
+	return d.files.put(restoredSettings, safeLayout(layout)+source.String()+isolated)
 }
 
 // command returns the program and the arguments of the server.

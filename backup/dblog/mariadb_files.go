@@ -239,16 +239,15 @@ func (d serverDirectory) unpackFiles(ctx context.Context, base io.Reader) (logPo
 
 // prepareFiles makes the unpacked files consistent.
 func (d serverDirectory) prepareFiles(ctx context.Context) error {
-	const options = "prepare.cnf"
 	layout, err := d.files.ReadFile(layoutFile)
-	if err = cmp.Or(err, d.files.put(options, safeLayout(layout))); err != nil {
+	if err = cmp.Or(err, d.files.put(layoutFile, safeLayout(layout))); err != nil {
 		return err
 	}
-	argv := prepareCommand(d.path, options)
+	argv := prepareCommand(d.path)
 	if err := runProgram(d.asOwner(ctx, argv[0], argv[1:]...), nil); err != nil {
 		return fmt.Errorf("%w\nmariadb-backup needs the version of the server that was copied, and its keys if the files are encrypted", err)
 	}
-	return d.files.Remove(options)
+	return nil
 }
 
 // positionOfFiles returns the position in the log at which mariadb-backup has made the copy in a directory.

@@ -129,17 +129,23 @@ func (m *mariaDB) stage(ctx context.Context, r Restore, owner *syscall.Credentia
 }
 
 // layoutSetting matches the lines of layoutFile that describe the files. Others could load any library, or name any path.
-var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_\w+=.*|plugin_dir="/usr/[\w/-]+/plugin/?")\n`)
+var layoutSetting = regexp.MustCompile(`(?m)^((innodb_(page_size|checksum_algorithm|data_file_path|log_file_size|undo_tablespaces|compression_level|encrypt_\w+)|plugin_load)=[\w:;=.]+|file_key_management_(filename|filekey|encryption_algorithm|digest|use_pbkdf2)=.*|plugin_dir="/usr/[\w/-]+/plugin/?")\n`)
 
-// safeLayout returns an option file with the lines of a layoutFile that layoutSetting matches.
+// longestLayoutLine is the size in bytes, with the newline, that mariadb-backup reads at once. The server reads 4094.
+// Both parse the rest of a longer line as another line.
+const longestLayoutLine = 511
+
+// safeLayout returns an option file with the short lines of a layoutFile that layoutSetting matches.
 func safeLayout(layout []byte) string {
-	return "[mysqld]\n" + strings.Join(layoutSetting.FindAllString(string(layout), -1), "")
+	lines := layoutSetting.FindAllString(string(layout), -1)
+	lines = slices.DeleteFunc(lines, func(line string) bool { return len(line) > longestLayoutLine })
+	return "[mysqld]\n" + strings.Join(lines, "")
 }
 
-// prepareCommand returns the command that makes the copy of files in a directory consistent. It needs a safeLayout in a
-// file of that directory, because that loads the keys of encrypted files.
-func prepareCommand(dir, layout string) []string {
-	return []string{"mariadb-backup", "--defaults-file=" + filepath.Join(dir, layout), "--prepare", "--target-dir=" + dir}
+// prepareCommand returns the command that makes the copy of files in a directory consistent. Its layoutFile must be
+// a safeLayout: mariadb-backup loads the plugin for keys that this file names, whatever its options are.
+func prepareCommand(dir string) []string {
+	return []string{"mariadb-backup", "--defaults-file=" + filepath.Join(dir, layoutFile), "--prepare", "--target-dir=" + dir}
 }
 
 // stageBase writes a base backup, and returns its position in the log.
@@ -183,7 +189,7 @@ func (d *staged) startMariaDB(ctx context.Context, account string, networked boo
 
 func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
 	first := program{
-		argv:  prepareCommand(d.path, layoutFile),
+		argv:  prepareCommand(d.path),
 		watch: func(messages []byte) { o.Progress(len(messages)) },
 	}
 	if d.Dump {

@@ -93,10 +93,33 @@ func TestFilesOfMariaDBOutside(t *testing.T) {
 }
 
 func TestLayoutHasOnlyHarmlessSettings(t *testing.T) {
-	const harmless = "innodb_page_size=16384\ninnodb_data_file_path=ibdata1:12M:autoextend\n"
+	const harmless = "innodb_page_size=16384\ninnodb_data_file_path=ibdata1:12M:autoextend\nfile_key_management_filename=/etc/keys\n"
 	const others = "plugin_dir=/tmp\nplugin_load=../evil\ninnodb_data_file_path=/var/lib/mysql/ibdata1:12M\n!include /etc/mysql/my.cnf\n"
-	if got := strings.Join(layoutSetting.FindAllString(others+harmless, -1), ""); got != harmless {
-		t.Errorf("found %q, want %q", got, harmless)
+	long := func(size int, rest string) string {
+		return fmt.Sprintf("%-*s%s\n", size, "file_key_management_filekey=", rest)
+	}
+	for _, hostile := range []string{others, long(4094, "plugin_dir=."), long(511, "plugin_load=a"), "file_key_management_other=1\n"} {
+		if got := safeLayout([]byte(hostile + harmless)); got != "[mysqld]\n"+harmless {
+			t.Errorf("found %.200q, want %q", got, harmless)
+		}
+	}
+}
+
+func TestRestoredSettingsHaveOnlyHarmlessLayout(t *testing.T) {
+	path := t.TempDir() + "/data"
+	root, err := newDataDirectory(path, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.close()
+	d := serverDirectory{path: path, files: &staged{dataDirectory: root, path: path}}
+	err = errors.Join(d.files.put(layoutFile, "[mysqld]\nplugin_dir=.\nuser=root\ninnodb_page_size=8192\n"), d.configure(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := root.ReadFile(restoredSettings)
+	if want := "[mysqld]\ninnodb_page_size=8192\n" + isolated; err != nil || string(got) != want {
+		t.Errorf("found %q, %v, want %q", got, err, want)
 	}
 }
 
