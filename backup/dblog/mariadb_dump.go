@@ -382,7 +382,7 @@ func newDumpedTable(name string, versioned bool, columns [][]string) dumpedTable
 		}
 	}
 	if hiddenPeriod {
-		t.columns = append(t.columns, exactColumn("row_start", "timestamp"), exactColumn("row_end", "timestamp"))
+		t.columns = append(t.columns, exactColumn("`row_start`", "timestamp"), exactColumn("`row_end`", "timestamp"))
 	}
 	return t
 }
