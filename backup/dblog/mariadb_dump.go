@@ -260,7 +260,7 @@ func (m *mariaDB) readDefinitions(ctx context.Context, d *dump) error {
 	if err := cmp.Or(d.readServerState(ctx), d.writeDefiners(ctx)); err != nil {
 		return err
 	}
-	dropSequences, err := d.writeSequences(ctx)
+	dropSequences, err := d.writeSequences(ctx, views)
 	if err != nil {
 		return err
 	}

@@ -81,20 +81,44 @@ func (d *dump) writeAccounts(ctx context.Context) error {
 const quotedName = "`(?:[^`]|``)+`"
 
 // sequenceCall matches the use of a sequence as the server prints it, with groups for the database and the name.
-var sequenceCall = regexp.MustCompile(`\b(?:next|last|set)val\((` + quotedName + `)\.(` + quotedName + `)`)
+// It also matches strings and other names, to skip them.
+var sequenceCall = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|` + quotedName +
+	`|\b(?:next|last|set)val\((` + quotedName + `)\.(` + quotedName + `)`)
+
+// usedSequences returns the quoted databases and names of the sequences in the defaults of columns, each pair once.
+func usedSequences(defaults []string) (used [][2]string) {
+	for _, text := range defaults {
+		for _, match := range sequenceCall.FindAllStringSubmatch(text, -1) {
+			sequence := [2]string{match[1], match[2]}
+			if match[1] != "" && !slices.Contains(used, sequence) {
+				used = append(used, sequence)
+			}
+		}
+	}
+	return used
+}
 
 const sequenceDefaults = `SELECT DISTINCT column_default FROM information_schema.columns
 WHERE table_schema NOT IN ` + systemDatabases + ` AND column_default LIKE '%val(%'`
 
 // writeSequences writes stand-ins for the sequences in the defaults of columns. mariadb-dump replaces those that exist.
 // It returns the statements that remove the others, which must follow the rows.
-func (d *dump) writeSequences(ctx context.Context) (removal string, _ error) {
+func (d *dump) writeSequences(ctx context.Context, views []dumpedView) (removal string, _ error) {
 	defaults, err := list(ctx, d.snapshot, sequenceDefaults)
 	if err != nil {
 		return "", err
 	}
-	for _, call := range sequenceCall.FindAllStringSubmatch(strings.Join(defaults, "\n"), -1) {
-		database, sequence := call[1], call[1]+"."+call[2]
+	for _, used := range usedSequences(defaults) {
+		database, sequence := used[0], used[0]+"."+used[1]
+		// No server accepts that default without a stand-in, or the view beside a stand-in.
+		if slices.ContainsFunc(views, func(v dumpedView) bool { return v.quoted() == sequence }) {
+			return "", fmt.Errorf("the default of a column uses the view %s as a sequence: change that default, or rename the view", sequence)
+		}
+		// A dump has no sequences of these databases, so the stand-in would stay, and repeat the numbers.
+		if strings.Contains(systemDatabases, "'"+strings.Trim(database, "`")+"'") {
+			d.serverNeeds = append(d.serverNeeds, "the sequence "+sequence)
+			continue
+		}
 		var create string
 		err := d.snapshot.QueryRowContext(ctx, "SHOW CREATE DATABASE IF NOT EXISTS "+database).Scan(new(string), &create)
 		if err == nil {

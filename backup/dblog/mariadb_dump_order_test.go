@@ -13,3 +13,21 @@ func TestHiddenPeriodIsNotMissing(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestUsedSequences(t *testing.T) {
+	const call = "nextval(`app`.`s`)"
+	for text, want := range map[string]int{
+		call:                           1,
+		call + " + " + call:            1,
+		"'" + call + "'":               0,
+		"'it''s " + call + "'":         0,
+		`concat('\'', '` + call + "')": 0,
+		`concat('\\', ` + call + ")":   1,
+		"`it's` + " + call + " + '1'":  1,
+		"`nextval(``app``.``s``)` + 1": 0,
+	} {
+		if got := usedSequences([]string{text}); len(got) != want {
+			t.Errorf("%s: found %q, want %d", text, got, want)
+		}
+	}
+}

@@ -21,6 +21,10 @@ CREATE DATABASE gone; CREATE SEQUENCE gone.s;
 CREATE TABLE q (a INT DEFAULT NEXTVAL(util.s), d DATE DEFAULT '2020-02-31'); INSERT INTO q VALUES ();
 CREATE TABLE r (b INT DEFAULT NEXTVAL(util.dropped), c INT DEFAULT NEXTVAL(gone.s)); INSERT INTO r VALUES ();
 DROP SEQUENCE util.dropped; DROP DATABASE gone`, "INSERT INTO q VALUES (); CREATE SEQUENCE util.dropped; CREATE DATABASE gone"},
+	"strings": {
+		"CREATE VIEW w AS SELECT 1; CREATE TABLE q (a CHAR(50) DEFAULT 'nextval(`stock`.`w`)', b TEXT DEFAULT 'it''s nextval(`sys`.`s`)')",
+		"INSERT INTO q VALUES ()",
+	},
 	"definers": {`CREATE USER dev, weak; CREATE ROLE team; GRANT ALL ON *.* TO dev, weak, team;
 CREATE DEFINER = dev VIEW z AS SELECT v FROM t; CREATE DEFINER = weak VIEW y AS SELECT v FROM z; CREATE DEFINER = team VIEW x AS SELECT v FROM y;
 CREATE VIEW a AS SELECT v, 'é;' AS e FROM x; DROP USER dev; DROP ROLE team; REVOKE ALL ON *.* FROM weak`, "CREATE USER dev"},
