@@ -241,7 +241,7 @@ func TestDoubtfulLatestState(t *testing.T) {
 
 func TestObstaclesOfDestination(t *testing.T) {
 	withKeys := func(keys string) *dblog.Installation {
-		return &dblog.Installation{Versions: []string{"10.11"}, TableKeys: keys}
+		return &dblog.Installation{Versions: []string{"10.11"}, TableKeys: keys, UsualOptions: true}
 	}
 	server := func(present string, versions ...string) *dblog.Installation {
 		return &dblog.Installation{Title: "PostgreSQL", Versions: versions, Present: present}
@@ -259,7 +259,9 @@ func TestObstaclesOfDestination(t *testing.T) {
 		{Destination{}, Choice{ServerNeeds: "innodb_page_size = 8192"}, "the dump needs a server with innodb_page_size = 8192", true},
 		{Destination{Server: withKeys("")}, Choice{TableKeys: "/etc/keys"}, "needs the keys in /etc/keys", false},
 		{Destination{Server: withKeys("/etc/keys")}, Choice{TableKeys: "/etc/keys"}, "", false},
-		{Destination{Server: withKeys("/etc/keys")}, Choice{TableKeys: "/etc/keys", Dump: true}, "without the encryption at rest", false},
+		{Destination{Server: withKeys("")}, Choice{TableKeys: "/etc/keys", Dump: true}, "", false},
+		{Destination{Server: withKeys("")}, Choice{TableKeys: "the plugin hashicorp_key_management"}, "", false},
+		{Destination{Server: &dblog.Installation{Versions: []string{"10.11"}}}, Choice{TableKeys: "/etc/keys"}, "", false},
 		{Destination{MountPoint: true}, Choice{}, "is a mount point", true},
 		{Destination{KeyError: "missing"}, Choice{Key: "k"}, "can't read the recovery key", true},
 		{Destination{Key: "other"}, Choice{Key: "k"}, "found the recovery key other", true},
@@ -293,6 +295,10 @@ func TestWarningsOfDestination(t *testing.T) {
 		{Destination{User: 996, Inspected: "/srv/a"}, Choice{Owners: "997:997"}, "run chown -hR 996 /srv/a"},
 		{Destination{Chown: true, Mapped: Choice{Owners: "997:0"}.MapOwners("/srv/a")}, Choice{Owners: "997:0"}, "--from=997 NAME /srv/a"},
 		{Destination{Server: &dblog.Installation{Linked: []string{"pg_wal"}}}, Choice{Version: "15"}, "pg_wal become folders"},
+		{Destination{Server: &dblog.Installation{}}, Choice{TableKeys: "/etc/keys", Dump: true}, "without the encryption at rest"},
+		{Destination{Server: &dblog.Installation{}}, Choice{TableKeys: "/etc/keys"}, "needs the keys in /etc/keys"},
+		{Destination{Server: &dblog.Installation{}}, Choice{TableKeys: "the plugin aws"}, "needs the keys in the plugin aws"},
+		{Destination{Server: &dblog.Installation{TableKeys: "/etc/keys"}}, Choice{TableKeys: "/etc/keys"}, ""},
 	} {
 		if got := strings.Join(c.at.Warnings(c.state), "; "); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v for %+v: found %q, want %q", c.at, c.state, got, c.want)

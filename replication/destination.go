@@ -200,15 +200,37 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
 	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
 	if t.Server != nil {
-		// Not vital: the server may have other option files than the usual ones.
-		lacksKeys := c.TableKeys != "" && !c.Dump && t.Server.TableKeys != c.TableKeys
-		add(lacksKeys, false, "the base backup needs the keys in "+c.TableKeys+", which were not found in the options and files of this host",
+		// Not vital: the restore itself needs only the file, not the options.
+		add(t.lacksTableKeys(c) && t.canCheckTableKeys(c), false,
+			"the base backup needs the keys in "+c.TableKeys+", which were not found in the options and files of this host",
 			"give the server there the same keys, at the same path, and the same options for encryption")
-		add(c.TableKeys != "" && c.Dump, false, "the dump is restored without the encryption at rest that its server had",
-			"encrypt the tables again afterwards, or back up with mariadb-backup")
 		all = append(all, t.Server.Obstacles(c.Version, c.Dump)...)
 	}
 	return all
+}
+
+// lacksTableKeys reports whether a copy of files needs keys for encryption at rest that were not found at the destination.
+func (t Destination) lacksTableKeys(c Choice) bool {
+	return c.TableKeys != "" && !c.Dump && t.Server.TableKeys != c.TableKeys
+}
+
+// canCheckTableKeys reports whether the node would find the keys once an operator has installed them. Only then may their
+// lack be an obstacle, because each obstacle stops a planned run.
+func (t Destination) canCheckTableKeys(c Choice) bool {
+	return t.Server.UsualOptions && filepath.IsAbs(c.TableKeys) // otherwise it names a plugin, or a file in the data directory
+}
+
+// tableKeyWarnings returns the warnings about encryption at rest. The destination must have a Server.
+func (t Destination) tableKeyWarnings(c Choice) []string {
+	switch {
+	case c.TableKeys != "" && c.Dump:
+		return []string{"the dump is restored without the encryption at rest that its server may have used: " +
+			"encrypt the tables again afterwards, or back up with mariadb-backup"}
+	case t.lacksTableKeys(c) && !t.canCheckTableKeys(c):
+		return []string{"the base backup needs the keys in " + c.TableKeys + ", which the node can't check: " +
+			"make sure that the server there has the same keys, and the same options for encryption"}
+	}
+	return nil
 }
 
 // KeyObstacles returns those of Obstacles that are about the recovery key.
@@ -237,10 +259,13 @@ func (t Destination) Warnings(c Choice) (all []string) {
 	if t.Bound != "" {
 		all = append(all, "the mounts "+t.Bound+" go on showing the former data: mount them again after the run")
 	}
-	if t.Server != nil && len(t.Server.Linked) > 0 {
+	if t.Server == nil {
+		return all
+	}
+	if len(t.Server.Linked) > 0 {
 		all = append(all, "the links "+words.Some(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)
 	}
-	return all
+	return append(all, t.tableKeyWarnings(c)...)
 }
 
 // space returns the bytes without which a restore fails, and those that it probably needs.

@@ -58,7 +58,9 @@ func (*mariaDB) inspect(dir string) (found Installation) {
 	found.Missing, found.MissingForFiles = missing("mariadb", "mariadb-binlog", "mariadb-install-db"), missing("mariadb-backup")
 	defaults := outputOf(mariaDBServer(), "--print-defaults")
 	found.Elsewhere, found.LogElsewhere = filesElsewhere(defaults, dir)
-	keys := hostOptions(defaults)["file_key_management_filename"]
+	options := hostOptions(defaults)
+	found.UsualOptions = resolveIn(dir, options["datadir"]) == resolveIn(dir, dir)
+	keys := options["file_key_management_filename"]
 	// The node may lack the right to look into the folder of the keys.
 	if _, err := os.Stat(keys); !errors.Is(err, os.ErrNotExist) {
 		found.TableKeys = keys
@@ -76,17 +78,20 @@ func hostOptions(defaults string) map[string]string {
 	return options
 }
 
+// resolveIn returns a path without links. A relative path begins at dir.
+func resolveIn(dir, path string) string {
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(dir, path)
+	}
+	resolved, _ := filepath.EvalSymlinks(path) // it may not exist
+	return cmp.Or(resolved, filepath.Clean(path))
+}
+
 // filesElsewhere returns the options with which a server has files elsewhere than a restore puts them, and whether its binary
 // log is outside of the directory. The options are those of the usual files, so they count only if they name that directory.
 func filesElsewhere(defaults, dir string) (names []string, log bool) {
 	options := hostOptions(defaults)
-	resolve := func(path string) string {
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(dir, path)
-		}
-		resolved, _ := filepath.EvalSymlinks(path) // it may not exist
-		return cmp.Or(resolved, filepath.Clean(path))
-	}
+	resolve := func(path string) string { return resolveIn(dir, path) }
 	if dir = resolve(dir); resolve(options["datadir"]) != dir {
 		return nil, false
 	}

@@ -271,6 +271,8 @@ type Installation struct {
 	LogElsewhere bool     `json:"log_elsewhere,omitempty"`
 	// TableKeys is the file with the keys for encryption at rest; empty if the options name none, or it is missing.
 	TableKeys string `json:"table_keys,omitzero"`
+	// UsualOptions reports that the usual option files of MariaDB name the data directory. Otherwise, its options are unknown.
+	UsualOptions bool `json:"usual_options,omitzero"`
 }
 
 // Inspect returns the installation of an engine on this host. dir is its data directory, which may be missing.

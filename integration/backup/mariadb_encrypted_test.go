@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -47,10 +48,15 @@ func TestMariaDBEncryptedFiles(t *testing.T) {
 		t.Errorf("%s: found %q, expected all rows", b.method, got)
 	}
 
-	// The option files of this host name no keys.
-	obstacles := p.dataset.InspectDestination(target.dir + "/data").Obstacles(c)
-	if len(obstacles) != 1 || !strings.Contains(obstacles[0].Cause(), keys) {
+	// The option files of this host name no keys, and only the usual data directory.
+	obstacles := p.dataset.InspectDestination("/var/lib/mysql").Obstacles(c)
+	if !strings.Contains(fmt.Sprint(obstacles), keys) {
 		t.Errorf("found %v, expected an obstacle that names %s", obstacles, keys)
+	}
+	place := p.dataset.InspectDestination(target.dir + "/data")
+	obstacles, warnings := place.Obstacles(c), place.Warnings(c)
+	if len(obstacles) > 0 || !strings.Contains(fmt.Sprint(warnings), keys) {
+		t.Errorf("found %v and %q, expected only a warning that names %s", obstacles, warnings, keys)
 	}
 	target.kill()
 	if err := os.RemoveAll(target.dir + "/data"); err != nil {
