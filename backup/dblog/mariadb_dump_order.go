@@ -51,6 +51,8 @@ const standInAccount = `INSERT IGNORE INTO mysql.global_priv VALUES ('%s', '%s',
 '{"access":18446744073709551615,"account_locked":true,"is_role":%t,"pharos_stand_in":true}');
 `
 
+const removeStandIns = "DELETE FROM mysql.global_priv WHERE JSON_EXISTS(Priv, '$.pharos_stand_in')"
+
 // writeDefiners writes stand-ins for the definers, which writeAccounts replaces.
 func (d *dump) writeDefiners(ctx context.Context) error {
 	names, err := list(ctx, d.snapshot, definers)
@@ -72,7 +74,7 @@ func (d *dump) writeDefiners(ctx context.Context) error {
 
 // writeAccounts writes the rows of the grant tables. A server keeps the accounts that it has already.
 func (d *dump) writeAccounts(ctx context.Context) error {
-	d.before.WriteString(loadSession + "DELETE FROM mysql.global_priv WHERE JSON_EXISTS(Priv, '$.pharos_stand_in');\n")
+	d.before.WriteString(loadSession + removeStandIns + ";\n")
 	err := d.writeSystemTables(ctx, "global_priv", "db", "tables_priv", "columns_priv", "procs_priv", "proxies_priv", "roles_mapping")
 	d.before.WriteString("FLUSH PRIVILEGES;\n")
 	return err

@@ -123,7 +123,11 @@ func (m *mariaDB) load(ctx context.Context, r Restore, from logPosition) (done R
 	})
 	ctx = context.WithoutCancel(ctx) // a failed restore has events too
 	_, _ = limitPackets(ctx, client, limit)
-	result, failed := client.ExecContext(ctx, "SET STATEMENT sql_log_bin = 0 FOR "+disableEvents)
+	const unlogged = "SET STATEMENT sql_log_bin = 0 FOR "
+	if err != nil { // the dump may have stopped before it has replaced its stand-ins, which have all privileges
+		err = errors.Join(err, execute(ctx, client, unlogged+removeStandIns, "FLUSH LOCAL PRIVILEGES"))
+	}
+	result, failed := client.ExecContext(ctx, unlogged+disableEvents)
 	if failed == nil {
 		events, _ := result.RowsAffected() // the driver always has it
 		done.Events = int(events)

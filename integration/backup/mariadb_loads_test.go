@@ -1,9 +1,12 @@
 package backup
 
 import (
+	"errors"
+	"io"
 	"strings"
 	"testing"
 
+	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
@@ -67,6 +70,32 @@ func TestMariaDBDumpLoads(t *testing.T) {
 				t.Errorf("found\n%s\nwant\n%s", got, want)
 			}
 		})
+	}
+}
+
+func TestMariaDBDumpLoadsPartlyWithoutStandIns(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, target, b := createMariaDB(t), newMariaDB(t), newBackup(t)
+	m.sql("CREATE USER dev; CREATE DEFINER = dev VIEW stock.w AS SELECT 1")
+	b.stream(m, true)
+	base, err := b.server.StartBaseBackup(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	dump, err := io.ReadAll(base)
+	if err = errors.Join(err, base.Close()); err != nil {
+		t.Fatal(err)
+	}
+	broken := strings.NewReader(strings.Replace(string(dump), "CREATE ALGORITHM", "BROKEN ALGORITHM", 1))
+	_, err = b.server.Restore(t.Context(), dblog.Restore{Base: broken, DSNFile: dsnFile(t, target.dsn("root"))})
+	if err == nil || !strings.Contains(err.Error(), "BROKEN") {
+		t.Errorf("found %v, expected that the load fails at the view", err)
+	}
+	const left = `SELECT User FROM mysql.global_priv WHERE User = 'dev'
+UNION SELECT grantee FROM information_schema.user_privileges WHERE grantee LIKE '_dev_@%'`
+	if got := target.sql(left); got != "" {
+		t.Errorf("found the stand-in %s", got)
 	}
 }
 
