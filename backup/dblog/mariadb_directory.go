@@ -177,6 +177,11 @@ INSERT INTO mysql.proxies_priv (Host, User, With_grant) VALUES ('localhost', '%[
 FLUSH PRIVILEGES;
 `
 
+// ensureRoot lets root log in through the socket, unless the restored data has an account for that, which it would hide.
+// CREATE USER would fail for the leftovers of a former root in other grant tables.
+const ensureRoot = `INSERT INTO mysql.global_priv SELECT 'localhost', 'root', '{"access":18446744073709551615,"plugin":"unix_socket"}'
+FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM mysql.global_priv WHERE User = 'root' AND 'localhost' LIKE Host)`
+
 // lastStatements returns the statements that end each restore to a directory.
 func lastStatements() []string {
 	return []string{
@@ -208,7 +213,7 @@ func (d serverDirectory) serve(ctx context.Context, use func(*mariaDB) error) er
 	exit := make(chan error, 1)
 	supervise.Go(ctx, cmd.Wait, func(err error) { ended(); exit <- err })
 	server := &mariaDB{Options{DSN: fmt.Sprintf("%s:%s@unix(%s)/", restoreAccount, password, filepath.Join(d.path, restoredSocket))}}
-	err := server.session(running, use, lastStatements()...)
+	err := server.session(running, use, append([]string{ensureRoot}, lastStatements()...)...)
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	if failed := <-exit; failed != nil && ctx.Err() == nil {
 		log, _ := d.files.ReadFile("restore.log")

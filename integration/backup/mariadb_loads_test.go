@@ -73,6 +73,19 @@ func TestMariaDBDumpLoads(t *testing.T) {
 	}
 }
 
+func TestMariaDBDumpLoadsWithoutRoot(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, b := createMariaDB(t), newBackup(t)
+	m.sql("RENAME USER root@localhost TO boss@localhost")
+	m.client = []string{"mariadb", "--no-defaults", "-S", m.dir + "/sock", "-u", "boss", "-NBe"}
+	b.stream(m, true)
+	restored, _ := b.restoreDirectory(b.base())
+	if got := restored.sql("SHOW GRANTS"); !strings.Contains(got, "ALL PRIVILEGES ON *.* TO `root`@`localhost` IDENTIFIED VIA unix_socket") {
+		t.Errorf("found %q, expected a root that logs in through the socket", got)
+	}
+}
+
 func TestMariaDBDumpLoadsPartlyWithoutStandIns(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
