@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -211,13 +212,10 @@ func (m Machine) volumePath(pool, name string) (string, error) {
 // Saved reports whether the memory of a machine that is shut off is in a file, with the writes that its guest has not
 // flushed. libvirt forgets a 'virsh save' when it restarts, and at the next start of the machine.
 func (m Machine) Saved() (bool, error) {
-	managed, err := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
-	if err != nil || managed != 0 {
-		return managed != 0, err
-	}
+	managed, managedErr := m.rpc.DomainHasManagedSaveImage(m.domain, 0)
 	state, reason, err := m.rpc.DomainGetState(m.domain, 0)
 	off := libvirt.DomainState(state) == libvirt.DomainShutoff
-	return off && libvirt.DomainShutoffReason(reason) == libvirt.DomainShutoffSaved, err
+	return managed != 0 || off && libvirt.DomainShutoffReason(reason) == libvirt.DomainShutoffSaved, cmp.Or(managedErr, err)
 }
 
 // startPaused starts the machine once with another definition. It ends with the connection.

@@ -266,7 +266,7 @@ func (r *Pass) checkChanges(ctx context.Context) (*BlockedError, error) {
 	if r.opts.Accept {
 		return nil, nil
 	}
-	// It comes first: an operator who accepts many changes must know that they are old.
+	// It comes first: before an operator accepts many changes, the reason must say that they are old.
 	if blocked, err := r.olderSource(ctx); blocked != nil || err != nil {
 		return blocked, err
 	}
