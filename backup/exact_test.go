@@ -166,7 +166,12 @@ func TestRandomTrees(t *testing.T) {
 			}
 		}
 		for name, text := range want {
-			listed := slices.ContainsFunc(kept.Conflicts, func(conflict string) bool { return within(name, conflict) })
+			// A folder that keeps its rights still gets its files.
+			conflicts := func(conflict string) bool {
+				return name == conflict || within(name, conflict) && !strings.HasPrefix(former[conflict], "d")
+			}
+			refused := func(f Failure) bool { return f.Error == errOpenFolder.Error() && within(name, f.Path) }
+			listed := slices.ContainsFunc(kept.Conflicts, conflicts) || slices.ContainsFunc(kept.Failed, refused)
 			if !listed && withoutNames(got[name]) != withoutNames(text) {
 				t.Fatalf("%q is %s, want %s; result %+v", name, got[name], text, kept)
 			}
