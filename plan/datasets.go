@@ -72,7 +72,7 @@ func (r *datasets) assess(ctx context.Context, status policy.Status) (assessment
 			continue // it stays as it is
 		}
 		at := r.copyAt(d, r.run.To)
-		a.warnings = append(a.warnings, at.AwaitedFiles(timeOfDay)...)
+		a.warnings = slices.Concat(a.warnings, at.AwaitedFiles(timeOfDay), at.Doubts())
 		a.obstacles = append(a.obstacles, r.cluster.Folders().Obstacles(d.Name, string(source), string(r.run.To))...)
 		a.question.Losses = append(a.question.Losses, at.Loss(failed, time.Now()))
 		switch state, inSync := copyState(at, time.Now()); {

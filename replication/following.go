@@ -52,6 +52,16 @@ func (s Status) LateFiles() (remarks []string) {
 	return remarks
 }
 
+// Doubts returns the warning for a move to a copy that the last full run could not verify, or none.
+// Other runs pass over those objects, so they are complete nevertheless.
+func (s Status) Doubts() []string {
+	if s.Unverified == nil {
+		return nil
+	}
+	const text = "the copy of %s in %s may differ from %s, because the last full run could not verify it (%v): keep the data of both"
+	return []string{fmt.Sprintf(text, s.Dataset, s.Target, s.Source, s.Unverified)}
+}
+
 // FilesBehindRows describes the time span in which a failover to the target brings rows, but not their files.
 func (s Status) FilesBehindRows(clock func(time.Time) string) string {
 	files := policy.FilesAfter(policy.SiteID(s.SourceSite), s.LastComplete(), clock)

@@ -198,14 +198,22 @@ func (h *Handover) reported(c policy.Copy) (newest Status) {
 	return newest
 }
 
-// Warnings describes the copies that would probably fail.
+// Warnings describes the copies that would probably fail, and those of Doubts.
 func (h *Handover) Warnings(list []policy.Copy) (warnings []string) {
 	for _, c := range list {
 		if why := h.reported(c).obstacle(); why != "" {
 			warnings = append(warnings, fmt.Sprintf("the copy of %s may fail, which rejects the order: %s", c, why))
 		}
 	}
-	return warnings
+	return append(warnings, h.Doubts(list)...)
+}
+
+// Doubts returns Status.Doubts of the copies. It must precede the move, which begins a new state.
+func (h *Handover) Doubts(list []policy.Copy) (doubts []string) {
+	for _, c := range list {
+		doubts = append(doubts, h.reported(c).Doubts()...)
+	}
+	return doubts
 }
 
 // Copy requests a run of each copy, and waits until all are complete. The error is a *policy.Refusal if

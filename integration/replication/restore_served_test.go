@@ -14,6 +14,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 // servedConfig has the layout of the tutorial: the uploads follow their service, and remote backs up its copy.
@@ -142,6 +143,35 @@ func drainWhileWriting(t *testing.T, endpointFirst bool) {
 	a.check(drain.Wait())
 	a.Kill()
 	a.check(hasUploads(b.files, "first", 31))
+}
+
+// TestDrainNamesADamagedSource damages a file of a former copy, which only a full run notices.
+func TestDrainNamesADamagedSource(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	_, b, remote := newWiki(t, "1h")
+	testkit.Eventually(t, func() error { return hasUploads(b.files, "first", 30) })
+	remote.awaitDryRun([]string{"drain", "site/city-a"})
+	remote.pharos("drain", "site/city-a", "--reason", "test")
+	remote.pharos("undrain", "site/city-a")
+	storetest.Damage(t, filepath.Join(b.files, "file-1"))
+	_ = b.Command("replication", "run", "uploads", "--full").Run() // it fails for that file
+
+	drain := func(args ...string) (code int, _ error) {
+		command := remote.Command(append([]string{"drain", "site/city-b"}, args...)...)
+		out, _ := command.CombinedOutput()
+		if !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "the copy of uploads in files-a may differ from files-b") {
+			return 0, fmt.Errorf("found no warning: %s", out)
+		}
+		return command.ProcessState.ExitCode(), nil
+	}
+	testkit.Eventually(t, func() error {
+		_, err := drain("--dry-run")
+		return err
+	})
+	if code, err := drain("--reason", "test"); code != 3 {
+		t.Errorf("found the exit code %d, expected 3: %v", code, err)
+	}
 }
 
 func TestFilesThatFollowAServiceAreRestored(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // copyFirst gives a return or a drain after the copies of the services that it moves. It holds no lock
@@ -24,11 +25,19 @@ func (n *Node) copyFirst(ctx context.Context, o policy.Order, g api.OrderOptions
 	if o.Kind == policy.KindReturn { // an automatic return may have waited for the same copies
 		o.Copied, g.Expect = planned.Copies, ""
 	}
+	return n.givePrepared(ctx, o, g, planned)
+}
+
+// givePrepared gives an order after the copies of its preview. It is only partially applied if a copy may differ from its source.
+func (n *Node) givePrepared(ctx context.Context, o policy.Order, g api.OrderOptions, planned policy.Preview) (api.OrderResult, error) {
+	doubts := n.handover.Doubts(planned.Copies)
 	result, err := n.giveOrder(ctx, o, g)
-	if err == nil {
-		includePreparation(&result.Preview, planned)
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	includePreparation(&result.Preview, planned)
+	result.Partial = words.Clauses("; ", append(doubts, result.Partial)...)
+	return result, nil
 }
 
 // includePreparation adds the copies before an order to its effect, and the answers that changed meanwhile.

@@ -51,11 +51,10 @@ func (n *Node) drainSite(ctx context.Context, d plan.Drain, o policy.Order, g ap
 		return api.OrderResult{}, err
 	}
 	o.Switches, g.Expect = d.Switch(ctx, o.Switches), "" // the switchovers have changed the answers
-	result, err := n.giveOrder(ctx, o, g)
+	result, err := n.givePrepared(ctx, o, g, planned.Preview)
 	if err != nil {
 		return result, err
 	}
-	includePreparation(&result.Preview, planned.Preview)
 	result.Preview.Warnings = append(result.Preview.Warnings, d.Warnings(o.Switches)...)
 	result.Partial = strings.TrimPrefix(words.Prefix("; ", d.AwaitClaims(ctx, o.Switches))+words.Prefix("; ", result.Partial), "; ")
 	return result, nil
