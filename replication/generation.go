@@ -109,3 +109,18 @@ func (g generations) advance(ctx context.Context, changed, resolved bool) error 
 	}
 	return g.target.write(ctx, next)
 }
+
+// LacksGeneration reports whether a source has no number for its copy in a target; both are names of stores.
+// After a complete run, it means that the node may not write there, and would not notice an older source.
+func (d Dataset) LacksGeneration(ctx context.Context, source, target string) (bool, error) {
+	d, err := d.From(source)
+	if err != nil {
+		return false, err
+	}
+	at, err := d.Open(d.Source)
+	if err != nil {
+		return false, err
+	}
+	f, err := d.record(d.Source, at.Store).generationFile(target).read(ctx)
+	return f.Number == 0, err
+}

@@ -1,6 +1,9 @@
 package store
 
 import (
+	"cmp"
+	"context"
+	"crypto/rand"
 	"net/http"
 	"strings"
 )
@@ -11,7 +14,23 @@ const metaPrefix = "X-Amz-Meta-"
 // copied are the headers, beside user metadata, that belong to an object.
 var copied = map[string]bool{
 	"Content-Type": true, "Content-Encoding": true, "Content-Disposition": true, "Content-Language": true,
-	"Cache-Control": true, "Expires": true, "X-Amz-Website-Redirect-Location": true,
+	"Cache-Control": true, "Expires": true, redirectHeader: true,
+}
+
+// redirectHeader lets the website of a bucket redirect the requests for an object.
+const redirectHeader = "X-Amz-Website-Redirect-Location"
+
+// KeepsRedirects reports whether a store returns the redirect of a website with its object. SeaweedFS 4.18 drops it
+// without an error. The test writes an empty object in Folder, and deletes it again.
+func KeepsRedirects(ctx context.Context, s Store) (bool, error) {
+	const location = "/index.html"
+	key := Folder + "check/" + rand.Text()
+	w := Write{Key: key, Body: strings.NewReader(""), Header: map[string]string{redirectHeader: location}}
+	if _, err := s.Put(ctx, w); err != nil {
+		return false, err
+	}
+	o, err := s.Stat(ctx, key)
+	return o.Header[redirectHeader] == location, cmp.Or(err, removeTestObject(ctx, s, key))
 }
 
 func belongsToObject(name string) bool { return copied[name] || strings.HasPrefix(name, metaPrefix) }

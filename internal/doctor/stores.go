@@ -76,6 +76,8 @@ func (d *doctor) source(ds replication.Dataset) {
 	switch points := ds.Points; {
 	case points == nil:
 		d.start(object, func(ctx context.Context) Finding { return d.list(ctx, ds.Source) })
+		d.startAll(object, func(ctx context.Context) []Finding { return d.droppedRedirects(ctx, ds) })
+		d.startAll(object, func(ctx context.Context) []Finding { return d.unnoticedRevert(ctx, ds) })
 	case points.Database != nil, points.Machine != nil: // the subjects databases and machines
 	case len(points.Pre) > 0: // the path exists only during a snapshot
 		d.add(object, installed(points.Pre[0]))
@@ -83,6 +85,56 @@ func (d *doctor) source(ds replication.Dataset) {
 	default:
 		d.start(object, func(context.Context) Finding { return d.readPath(ds.Source.Dir) })
 	}
+}
+
+// droppedRedirects warns of the buckets in which the copy of a bucket would lack the redirects of a website.
+// Other tests report a store that fails.
+func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (findings []Finding) {
+	if ds.Source.Dir != "" {
+		return nil
+	}
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	for _, l := range ds.Targets {
+		if l.Dir != "" || !d.usable(l) {
+			continue
+		}
+		at, err := l.Open()
+		if err != nil {
+			continue
+		}
+		if keeps, err := store.KeepsRedirects(ctx, at.Store); err == nil && !keeps {
+			findings = append(findings, Finding{
+				Result: Warning, Text: l.Name + " drops the header x-amz-website-redirect-location, so its copy lacks the redirects of a website",
+				Remedy: "use another server as the target, if the bucket has redirects",
+			})
+		}
+	}
+	return findings
+}
+
+// unnoticedRevert warns of a source in which the copies could not store their generation.
+// Other tests report a node or a store that fails.
+func (d *doctor) unnoticedRevert(ctx context.Context, ds replication.Dataset) []Finding {
+	if !d.running() {
+		return nil
+	}
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	copies, _ := d.Node.Replication(ctx)
+	for _, s := range copies {
+		if s.Dataset != ds.Name || s.CompleteTo.IsZero() { // only a complete run has surely tried to store it
+			continue
+		}
+		if lacks, err := ds.LacksGeneration(ctx, s.Source, s.Target); err == nil && lacks {
+			return []Finding{{
+				Result: Warning,
+				Text:   fmt.Sprintf("the node has not written to %s in %s: if that store returns to a snapshot, its older files replace newer copies", store.Folder, s.Source),
+				Remedy: "let the node write there (see docs/reference/replication.md#an-older-source), or pause the dataset before a revert",
+			}}
+		}
+	}
+	return nil
 }
 
 func (d *doctor) readPath(path string) Finding {

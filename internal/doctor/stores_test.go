@@ -1,8 +1,12 @@
 package doctor
 
 import (
+	"fmt"
 	"os"
+	"slices"
 	"testing"
+
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 const vault = "stores: {vault: {node: a, dir: $DIR/vault}}\nencryption: {key_file: recovery.key}\n"
@@ -34,4 +38,32 @@ encryption: {key_file: recovery.key}
 datasets: {files: {from: {node: a, path: $DIR}, to: cloud}}`)
 	expect(t, in, "stores", row{"source of files", OK, "...", ""},
 		row{"cloud", Failed, ".../s3.key does not exist", "... write the access key and its secret into it"})
+}
+
+// TestSourceWithoutGeneration has a file in the place of the folder, because permissions do not stop root.
+func TestSourceWithoutGeneration(t *testing.T) {
+	t.Parallel()
+	for name, obstructed := range map[string]bool{"writable": false, "obstructed": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFolder(t)
+			f.write("east/report", "text")
+			must(t, os.Mkdir(f.path("west"), 0o700))
+			rows := []row{{"source of files", OK, "east can be listed", ""}, {"west", OK, "can be written: ...", ""}}
+			if obstructed {
+				f.write("east/.pharos/generation", "")
+				rows = slices.Insert(rows, 1, row{"source of files", Warning, "the node has not written to .pharos/ in east: ...", "let the node write there ..."})
+			}
+			f.load(single("replicate") + "stores: {east: {node: a, dir: $DIR/east}, west: {node: a, dir: $DIR/west}}\ndatasets: {files: {from: east, to: west}}")
+			in := f.start("a")
+			testkit.Eventually(t, func() error {
+				copies, err := in.Node.Replication(t.Context())
+				if err == nil && (len(copies) == 0 || copies[0].CompleteTo.IsZero()) {
+					err = fmt.Errorf("no run is complete: %+v", copies)
+				}
+				return err
+			})
+			expect(t, in, "stores", rows...)
+		})
+	}
 }

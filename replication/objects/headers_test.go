@@ -13,6 +13,9 @@ import (
 func TestHeadersAreCopiedAsTheyAre(t *testing.T) {
 	tier.System(t)
 	server := storetest.StartServer(t)
+	if keeps, err := store.KeepsRedirects(t.Context(), server.Bucket(t, "any")); keeps == storetest.IsSeaweedFS() || err != nil {
+		t.Errorf("the server is said to keep redirects: %t, %v", keeps, err)
+	}
 	for _, tt := range []struct{ key, name, value string }{
 		{"redirect", "X-Amz-Website-Redirect-Location", "/new.html"},
 		{"date", "Expires", "Tue, 01 Jan 2030 00:00:00 GMT"},
