@@ -48,9 +48,9 @@ rejects the drain if other announcers remain, but none of them works.`,
 	return cmd
 }
 
-// collectLastFiles waits until the files that clients write at a drained site have reached their next site. The error is a
-// partialError, because the drain is in effect.
-func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.SiteID) error {
+// collectLastFiles waits until the files that clients write at a drained site have reached their next site. It reports
+// whether there were copies to wait for.
+func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.SiteID) (collected bool, _ error) {
 	s, statusErr := c.Status(ctx)
 	copies, copiesErr := c.Replication(ctx)
 	err := cmp.Or(statusErr, copiesErr)
@@ -58,7 +58,7 @@ func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.S
 	copies = slices.DeleteFunc(copies, func(r replication.Status) bool { return r.SourceSite != string(site) && !collectsFrom(r, site) })
 	runs := slices.ContainsFunc(s.Decision.Members, func(m policy.MemberStatus) bool { return m.Site == site && m.Reachable })
 	if err == nil && (len(copies) == 0 || !runs) { // the status names the missing files of a site that is off
-		return nil
+		return false, nil
 	}
 	if err == nil {
 		err = a.awaitTTL(ctx, s.Decision, copies)
@@ -70,10 +70,9 @@ func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.S
 	}
 	if err != nil {
 		const text = "the site is drained, but may have files that no other site has (%v): do not stop it yet, and see pharos replication status"
-		return &partialError{fmt.Sprintf(text, err)}
+		return false, fmt.Errorf(text, err)
 	}
-	a.errPage().linef("All files of %s have reached their next site.", site)
-	return nil
+	return true, nil
 }
 
 // collectsFrom reports whether the target of a copy is a former source at a site.
@@ -171,7 +170,7 @@ to the service's return policy, with 'pharos return', or at once with
 }
 
 // returnDrained returns the services that wait for their return to the endpoints that order has
-// undrained. It continues if an order is not stored on all nodes, and returns a partialError then.
+// undrained. It continues if an order is only partially applied, and returns a partialError then.
 func (a *app) returnDrained(ctx context.Context, order api.OrderRequest) error {
 	scope := policy.ParseScope(order.Key)
 	order.Kind, order.Clear = policy.KindReturn, false

@@ -113,14 +113,32 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 	if err := a.printResult(res, func(p *page) { p.orderResult(r, res) }); err != nil {
 		return err
 	}
-	if res.Partial != "" && !res.DryRun {
-		return &partialError{res.Partial}
+	if res.DryRun {
+		return nil
+	}
+	return a.concludeOrder(ctx, c, r, res)
+}
+
+// concludeOrder waits for the last files of a drained site. Its error is a partialError, because the order is in effect.
+func (a *app) concludeOrder(ctx context.Context, c *api.Client, r api.OrderRequest, res api.OrderResult) (err error) {
+	doubts := words.Clauses("; ", res.Doubts...)
+	if res.Partial != "" {
+		return &partialError{words.Clauses("; ", res.Partial, doubts)}
 	}
 	scope := policy.ParseScope(r.Key)
 	drainsSite := r.Kind == policy.KindDrain && !r.Clear && scope.Type == policy.ScopeSite
 	skipsCopy := slices.Contains(r.BreakGlass, policy.RuleCopy)
-	if drainsSite && !res.DryRun && !skipsCopy {
-		return a.collectLastFiles(ctx, c, scope.Site)
+	collected := false
+	if drainsSite && !skipsCopy { // also with doubts: the other files are needed all the same
+		collected, err = a.collectLastFiles(ctx, c, scope.Site)
+	}
+	switch {
+	case err != nil:
+		return &partialError{words.Clauses("; ", err.Error(), doubts)}
+	case doubts != "":
+		return &partialError{doubts}
+	case collected:
+		a.errPage().linef("All files of %s have reached their next site.", scope.Site)
 	}
 	return nil
 }

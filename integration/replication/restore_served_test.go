@@ -157,10 +157,12 @@ func TestDrainNamesADamagedSource(t *testing.T) {
 	storetest.Damage(t, filepath.Join(b.files, "file-1"))
 	_ = b.Command("replication", "run", "uploads", "--full").Run() // it fails for that file
 
+	var out string // of the last drain
 	drain := func(args ...string) (code int, _ error) {
 		command := remote.Command(append([]string{"drain", "site/city-b"}, args...)...)
-		out, _ := command.CombinedOutput()
-		if !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "the copy of uploads in files-a may differ from files-b") {
+		printed, _ := command.CombinedOutput()
+		out = strings.Join(strings.Fields(string(printed)), " ")
+		if !strings.Contains(out, "the copy of uploads in files-a may differ from files-b") {
 			return 0, fmt.Errorf("found no warning: %s", out)
 		}
 		return command.ProcessState.ExitCode(), nil
@@ -171,6 +173,9 @@ func TestDrainNamesADamagedSource(t *testing.T) {
 	})
 	if code, err := drain("--reason", "test"); code != 3 {
 		t.Errorf("found the exit code %d, expected 3: %v", code, err)
+	}
+	if !strings.Contains(out, "Waiting for the TTL") || strings.Contains(out, "All files") {
+		t.Errorf("expected a wait for the last files, and no word that all have arrived: %s", out)
 	}
 }
 

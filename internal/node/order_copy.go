@@ -6,7 +6,6 @@ import (
 
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/policy/words"
 )
 
 // copyFirst gives a return or a drain after the copies of the services that it moves. It holds no lock
@@ -28,7 +27,7 @@ func (n *Node) copyFirst(ctx context.Context, o policy.Order, g api.OrderOptions
 	return n.givePrepared(ctx, o, g, planned)
 }
 
-// givePrepared gives an order after the copies of its preview. It is only partially applied if a copy may differ from its source.
+// givePrepared gives an order after the copies of its preview. The result names those that may differ from their source.
 func (n *Node) givePrepared(ctx context.Context, o policy.Order, g api.OrderOptions, planned policy.Preview) (api.OrderResult, error) {
 	doubts := n.handover.Doubts(planned.Copies)
 	result, err := n.giveOrder(ctx, o, g)
@@ -36,7 +35,7 @@ func (n *Node) givePrepared(ctx context.Context, o policy.Order, g api.OrderOpti
 		return result, err
 	}
 	includePreparation(&result.Preview, planned)
-	result.Partial = words.Clauses("; ", append(doubts, result.Partial)...)
+	result.Doubts = doubts
 	return result, nil
 }
 
