@@ -1,3 +1,4 @@
+SET autocommit = 1, tx_read_only = 0, sql_safe_updates = 0, sql_big_selects = 1, max_statement_time = 0;
 SET @origin = (SELECT coalesce(global_value_path, 'the command line of its last start') FROM information_schema.system_variables WHERE variable_name = 'READ_ONLY' AND global_value = 'ON');
 SET GLOBAL read_only = @@read_only OR EXISTS (SELECT * FROM pharos.fence);
 CALL pharos.keep_role(pharos.pair_role());

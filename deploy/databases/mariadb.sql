@@ -9,6 +9,7 @@ CREATE DATABASE IF NOT EXISTS pharos;
 
 -- A fenced server is read-only. A restart ends that, so this table has a row as long as the fence must last, and
 -- mariadb-init.sql restores it. Each server has its own row: it is not replicated. Aria writes it to disk at once.
+-- The procedure commits, because an operator's session may lack autocommit, and sql_log_bin can't change in a transaction.
 CREATE TABLE IF NOT EXISTS pharos.fence (fenced BOOL PRIMARY KEY) ENGINE = Aria TRANSACTIONAL = 1;
 DELIMITER //
 CREATE OR REPLACE PROCEDURE pharos.keep_fence(fenced BOOL) SQL SECURITY DEFINER MODIFIES SQL DATA
@@ -16,6 +17,7 @@ BEGIN
   SET sql_log_bin = 0;
   DELETE FROM pharos.fence;
   IF fenced THEN INSERT INTO pharos.fence VALUES (TRUE); END IF;
+  COMMIT AND NO CHAIN NO RELEASE;
   SET sql_log_bin = 1;
 END//
 DELIMITER ;
