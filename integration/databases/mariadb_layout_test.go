@@ -1,6 +1,7 @@
 package databases
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -33,5 +34,25 @@ func TestMariaDBFenceWithSessionDefaults(t *testing.T) {
 	const withoutAutocommit = `client() { mariadb --no-defaults -S "$datadir.sock" -u root -N --init-command='SET autocommit = 0, sql_safe_updates = 1'; }`
 	if _, err := m.runRebuild("remote", "10.1.0.1:3306", withoutAutocommit); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestMariaDBRebuildWithDataDirectory has a table outside of the data directory, which a rebuilt server could not open.
+func TestMariaDBRebuildWithDataDirectory(t *testing.T) {
+	tier.Soak(t, 15*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	for _, site := range []string{"city-a", "remote"} {
+		m.run(site, "mkdir", site+".far")
+		m.sql(site, "SET sql_log_bin = 0; CREATE TABLE shop.far DATA DIRECTORY '"+m.dir+"/"+site+".far' AS SELECT 1")
+	}
+	for name, settings := range map[string]string{"check": "set -- --check $1", "rebuild": ""} {
+		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings); err == nil || !strings.Contains(err.Error(), "DATA DIRECTORY: shop/far") {
+			t.Errorf("%s: found %v, expected a refusal that names the table", name, err)
+		}
+	}
+	if _, err := m.try("remote", "SELECT * FROM shop.far"); err != nil {
+		t.Errorf("found %v, expected that the server still has its table", err)
 	}
 }
