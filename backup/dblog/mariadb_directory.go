@@ -105,7 +105,7 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		if err == nil {
 			source, err = filesSettings(d.files.Root)
 		}
-		r.Base = strings.NewReader("")
+		r.Base = strings.NewReader(adoptLinkedTables)
 	} else {
 		source = dumpSettings(base)
 		r.Base = io.MultiReader(strings.NewReader(dropRoot), base)

@@ -214,6 +214,26 @@ func (g lockGuard) Write(p []byte) (int, error) {
 	return g.to.Write(p)
 }
 
+// adoptLinkedTables follows a copy of files. It copies the tables that had a DATA DIRECTORY, and have lost their link.
+// They still have the flag for it (64), with which OPTIMIZE TABLE and other rebuilds in place crash the server.
+// A table that a prepared XA transaction locks (error 1205) stays as it is. The names in InnoDB are those of files.
+const adoptLinkedTables = `DELIMITER ;;
+BEGIN NOT ATOMIC
+  DECLARE backtick CHAR CHARACTER SET utf8mb4 DEFAULT CHAR(96);
+  DECLARE CONTINUE HANDLER FOR 1205 BEGIN END;
+  FOR linked IN (
+    SELECT DISTINCT CONVERT(CONVERT(BINARY SUBSTRING_INDEX(name, '/', 1) USING filename) USING utf8mb4) AS db,
+      CONVERT(CONVERT(BINARY SUBSTRING_INDEX(SUBSTRING_INDEX(name, '/', -1), '#', 1) USING filename) USING utf8mb4) AS name
+    FROM information_schema.innodb_sys_tables WHERE flag & 64 AND name NOT LIKE '%/#%' AND name NOT LIKE BINARY '%/FTS\_0%')
+  DO
+    EXECUTE IMMEDIATE CONCAT('SET STATEMENT sql_mode = ''ALLOW_INVALID_DATES'', foreign_key_checks = 0, check_constraint_checks = 0 ',
+      'FOR ALTER TABLE ', backtick, REPLACE(linked.db, backtick, REPEAT(backtick, 2)), backtick, '.',
+      backtick, REPLACE(linked.name, backtick, REPEAT(backtick, 2)), backtick, ' FORCE, ALGORITHM = COPY');
+  END FOR;
+END;;
+DELIMITER ;
+`
+
 // unpackFiles restores the output of mariadb-backup to an empty directory, and returns its position in the log.
 func (d serverDirectory) unpackFiles(ctx context.Context, base io.Reader) (logPosition, error) {
 	unpack := d.asOwner(ctx, "mbstream", "--extract", "--directory="+d.path)

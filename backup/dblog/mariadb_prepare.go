@@ -255,6 +255,8 @@ func (d *staged) writeStatements(ctx context.Context, to io.Writer) error {
 		}
 		defer func() { _ = dump.Close() }()
 		parts = append(parts, strings.NewReader(dropRoot), dump)
+	} else {
+		parts = append(parts, strings.NewReader(adoptLinkedTables))
 	}
 	if _, err := io.Copy(to, io.MultiReader(append(parts, strings.NewReader(beforeLog))...)); err != nil {
 		return err

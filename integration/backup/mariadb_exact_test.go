@@ -134,6 +134,7 @@ func TestMariaDBComesBackExactly(t *testing.T) {
 				CREATE TABLE versioned (n INT DEFAULT 0, ` + columns + `) WITH SYSTEM VERSIONING;
 				CREATE TABLE period (a FLOAT, s TIMESTAMP(6) AS ROW START, e TIMESTAMP(6) AS ROW END, PERIOD FOR SYSTEM_TIME (s, e)) WITH SYSTEM VERSIONING;
 				CREATE TABLE far (a INT) DATA DIRECTORY '` + m.dir + `/far'; CREATE TABLE computed (a INT AS (1)); CREATE SEQUENCE s NOCACHE;
+				CREATE TABLE far$parts (a INT) PARTITION BY HASH (a) (PARTITION p DATA DIRECTORY '` + m.dir + `/far', PARTITION q) AS SELECT 2 AS a;
 				CREATE VIEW w AS SELECT * FROM t; INSERT INTO t (n) VALUES (0); CREATE ROLE clerk WITH ADMIN pharos_backup;
 				CREATE TRIGGER counts AFTER INSERT ON plain FOR EACH ROW INSERT INTO t (v) VALUES (7);
 				CREATE EVENT early ON SCHEDULE EVERY 1 SECOND DO INSERT INTO t (v) VALUES (8);` + changes)
@@ -144,7 +145,7 @@ func TestMariaDBComesBackExactly(t *testing.T) {
 				t.Errorf("the base backup is %s", b.method)
 			}
 			m.sql(lax + changes + `SET GLOBAL gtid_strict_mode = 0; SET gtid_seq_no = 1; DELETE FROM far; FLUSH BINARY LOGS; CREATE EVENT late ON SCHEDULE EVERY 1 SECOND DO INSERT INTO t (v) VALUES (9);
-				CREATE TABLE farther (a INT) DATA DIRECTORY '` + m.dir + "/far';" + changes)
+				OPTIMIZE TABLE far, far$parts; CREATE TABLE farther (a INT) DATA DIRECTORY '` + m.dir + "/far';" + changes)
 			if out, err := m.command("mariadb", "--no-defaults", "-S", m.dir+"/sock", "-upharos_backup", "-pchange-me", "-e", "GRANT clerk TO root@localhost").CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
@@ -165,7 +166,7 @@ func TestMariaDBComesBackExactly(t *testing.T) {
 					t.Errorf("the restore has deleted the temporary table of another server: %v", err)
 				}
 			}()
-			const state = `USE stock; CHECKSUM TABLE plain, versioned, period, t, far, farther; SELECT * FROM period FOR SYSTEM_TIME ALL ORDER BY s, a;
+			const state = `USE stock; CHECKSUM TABLE plain, versioned, period, t, far, farther, far$parts; SELECT * FROM period FOR SYSTEM_TIME ALL ORDER BY s, a;
 				SELECT count(*), sum(CRC32(row_start)), sum(CRC32(row_end)) FROM versioned FOR SYSTEM_TIME ALL; SELECT count(*) FROM computed, w; SELECT NEXTVAL(s);
 				SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'stock'; SELECT user FROM mysql.user WHERE user LIKE 'pharos%'`
 			restored, done := b.restoreDirectory(point)

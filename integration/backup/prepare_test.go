@@ -244,10 +244,12 @@ func TestPrepareMariaDB(t *testing.T) {
 			source.run("sh", "-c", "mariadb --no-defaults -S sock -u root <<'END'\n"+deployed(t, "mariadb.sql")+"END")
 			source.sql("CREATE USER shop IDENTIFIED BY 'secret'; GRANT ALL ON stock.* TO shop; INSERT INTO pharos.pair VALUES (1, 'primary');" +
 				"CREATE EVENT stock.e ON SCHEDULE EVERY 1 SECOND DO INSERT INTO stock.t (v) VALUES (0)")
+			source.sql("CREATE TABLE stock.far (a INT) DATA DIRECTORY '" + source.dir + "/far'")
 			if method == "files" {
 				source.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 			}
 			p := newPreparation(t, db.MariaDB, source.dsn("pharos_backup:change-me"), target.server)
+			source.sql("OPTIMIZE TABLE stock.far")
 			source.sql(insert)
 			source.rotate()
 			source.sql(insert)
