@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/tier"
 )
@@ -145,4 +146,25 @@ func TestRebuildWithFilesOfRoot(t *testing.T) {
 		}
 	}
 	p.rebuild("city-a", primary)
+}
+
+// TestRebuildKeepsIncludedSettings gives each member a folder of settings in its data directory.
+func TestRebuildKeepsIncludedSettings(t *testing.T) {
+	tier.Soak(t, 10*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	for _, site := range []string{"city-a", "remote"} {
+		p.run(site, "sh", "-ec", "cd $0; mkdir conf.d; echo $0 | tee conf.d/site.conf >conf.d/$0.conf", site)
+	}
+	p.sql("remote", "SELECT pg_promote()")
+	for _, args := range []string{"10.1.0.3:5432", "--full 10.1.0.3:5432"} {
+		script, out := p.startRebuild("city-a", args)
+		if err := script.How(); err != nil {
+			t.Fatalf("%v:\n%s", err, out)
+		}
+		found, err := p.command("sh", "-c", "cat city-a/conf.d/*").Output()
+		if err != nil || string(found) != "city-a\ncity-a\n" {
+			t.Errorf("%s: found %q and %v, expected only the two files of city-a", args, found, err)
+		}
+	}
 }
