@@ -22,6 +22,16 @@ BEGIN
 END//
 DELIMITER ;
 
+-- A server starts although its init_file fails, so mariadb-init.sql leaves a row in this table. It is not replicated.
+-- The file of earlier builds leaves none, and fails without autocommit.
+CREATE TABLE IF NOT EXISTS pharos.failed_start (failed BOOL PRIMARY KEY) ENGINE = Aria TRANSACTIONAL = 1;
+CREATE OR REPLACE FUNCTION pharos.start_failure() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN CASE
+  WHEN EXISTS (SELECT * FROM pharos.failed_start)
+    THEN 'init_file failed at the last start, so a restart can end the fence: correct the error in the log of the server, and restart it'
+  WHEN NOT @@global.autocommit AND load_file(@@init_file) NOT LIKE '%autocommit%'
+    THEN 'init_file fails without autocommit, so a restart would end the fence: replace it with deploy/databases/mariadb-init.sql'
+  END;
+
 -- This function lists everything that could write to a fenced server: some accounts and events, and all clients after a
 -- restart. It omits accounts that can log in only on the server itself.
 CREATE OR REPLACE FUNCTION pharos.fence_gaps() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
@@ -35,6 +45,8 @@ CREATE OR REPLACE FUNCTION pharos.fence_gaps() RETURNS TEXT SQL SECURITY DEFINER
     SELECT concat('event ', event_schema, '.', event_name, ' can write to a read-only server: change its definer, ', definer)
     FROM information_schema.events JOIN admins ON replace(grantee, "'", '') = replace(definer, "'", '')
     WHERE status = 'ENABLED' AND @@event_scheduler = 'ON'
+    UNION ALL
+    SELECT pharos.start_failure() WHERE NOT @@read_only
     UNION ALL
     SELECT 'a restart would end the fence: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
     WHERE NOT @@read_only AND coalesce(load_file(@@init_file), @@init_file, '') NOT LIKE '%pharos%') o);
@@ -61,9 +73,9 @@ BEGIN
   END IF;
 END//
 DELIMITER ;
-CREATE OR REPLACE FUNCTION pharos.pair_gaps() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
+CREATE OR REPLACE FUNCTION pharos.pair_gaps() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN coalesce(pharos.start_failure(), (
   SELECT 'as a primary, this server would not wait after a restart: set init_file to deploy/databases/mariadb-init.sql in the configuration of the server, and restart it'
-  FROM DUAL WHERE NOT coalesce(load_file(@@init_file) LIKE '%pharos.keep_role%', @@init_file LIKE '%pharos%', FALSE));
+  FROM DUAL WHERE NOT coalesce(load_file(@@init_file) LIKE '%pharos.keep_role%', @@init_file LIKE '%pharos%', FALSE)));
 
 -- Stored code runs with the privileges of its definer, so any account can pass read_only through the code of an
 -- administrator. This function lists such code, and the roles that pass READ_ONLY ADMIN (bit 33) on. Triggers are

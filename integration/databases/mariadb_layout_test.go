@@ -21,7 +21,7 @@ func TestMariaDBFenceWithSessionDefaults(t *testing.T) {
 
 	m.sql("city-b", "CALL pharos.keep_role('primary')")
 	const state = "SELECT @@read_only + 0, @@rpl_semi_sync_master_wait_point"
-	for _, option := range []string{"--autocommit=0", "--transaction-read-only", "--sql-safe-updates"} {
+	for _, option := range []string{"--autocommit=0", "--transaction-read-only", "--sql-safe-updates", "--sql-mode=ORACLE,NO_BACKSLASH_ESCAPES"} {
 		if err := m.processes["city-b"].Kill(); err != nil {
 			t.Fatal(err)
 		}
@@ -54,5 +54,35 @@ func TestMariaDBRebuildWithDataDirectory(t *testing.T) {
 	}
 	if _, err := m.try("remote", "SELECT * FROM shop.far"); err != nil {
 		t.Errorf("found %v, expected that the server still has its table", err)
+	}
+}
+
+// TestMariaDBNamesFailedInitFile starts a server whose init_file fails. The server accepts clients anyway.
+func TestMariaDBNamesFailedInitFile(t *testing.T) {
+	tier.Soak(t, 15*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	m.write("earlier.sql", "CALL pharos.keep_role(pharos.pair_role());\n")
+	for _, tc := range []struct{ change, option, want string }{
+		{"RENAME TABLE pharos.fence TO pharos.away", "--autocommit=1", "init_file failed at the last start"},
+		{"RENAME TABLE pharos.away TO pharos.fence", "--autocommit=0", ""},
+		{"DO 0", "--init-file=" + m.dir + "/earlier.sql", "init_file fails without autocommit"},
+	} {
+		m.sql("city-a", "SET sql_log_bin = 0; "+tc.change)
+		position := m.sql("city-a", "SELECT @@gtid_binlog_pos")
+		if err := m.processes["city-a"].Kill(); err != nil {
+			t.Fatal(err)
+		}
+		m.launch("city-a", "/usr/sbin/mariadbd", "--defaults-file="+m.dir+"/city-a.cnf", "--autocommit=0", tc.option)
+		for _, gaps := range []string{"fence_gaps", "pair_gaps"} {
+			found := m.sql("city-a", "SELECT regexp_substr(coalesce(pharos."+gaps+"(), ''), 'init_file [^,]*')")
+			if found != tc.want {
+				t.Errorf("%s: found %q in %s, expected %q", tc.change, found, gaps, tc.want)
+			}
+		}
+		if found := m.sql("city-a", "SELECT @@gtid_binlog_pos"); found != position {
+			t.Errorf("%s: found the position %s, expected %s: a start must log nothing", tc.change, found, position)
+		}
 	}
 }
