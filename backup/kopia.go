@@ -252,6 +252,8 @@ type note struct {
 	Excluded []string `json:"excluded,omitzero"`
 	// Dependencies are the first files outside of the source that its images need.
 	Dependencies []Dependency `json:"dependencies,omitempty"`
+	// Volumes are the first folders of the source at which a file system was mounted.
+	Volumes []string `json:"volumes,omitzero"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
 	// EndPosition is that up to which a restore needs the log.
@@ -437,7 +439,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		if files.machine != nil {
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()
 		}
-		p.Dependencies = files.images.dependencies(points)
+		p.Dependencies, p.Volumes = files.images.dependencies(points), files.firstVolumes()
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err
 		}

@@ -31,6 +31,8 @@ type Change struct {
 	// Inherited reports that the sizes are those of an earlier base backup. This one has another method than the good one,
 	// so it was not compared.
 	Inherited bool `json:"inherited,omitempty"`
+	// Unmounted is a folder that has lost files, and is no mount point any more; mostly empty.
+	Unmounted string `json:"unmounted,omitzero"`
 }
 
 // Fewer files and bytes than these change in the normal life of a small source, whatever their share is.
@@ -86,6 +88,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	good := history.LatestGood()
 	replaced := from.Replaces != nil && from.Replaces(history)
 	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size, Replaced: replaced}, source: from.path}
+	c.missingVolumes = missingVolumes(good, *p, from.Exclude)
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
 		c.Good = good.End.Add(time.Second - 1) // see DateByEnd
@@ -104,7 +107,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 		}
 	}
 	tooMuch := *from.MaxChange < 1 && (exceeds(c.Files, c.OfFiles, fewFiles) || exceeds(c.Bytes, c.OfBytes, fewBytes))
-	if tooMuch || replaced {
+	if tooMuch || replaced || c.Unmounted != "" {
 		p.Suspect = new(c.Change)
 	}
 	return nil
@@ -157,6 +160,8 @@ type comparison struct {
 	source  string            // empty if the later recovery point is not the present state of the source
 	gone    map[version]int64 // files that have left their paths, minus those that have appeared at others
 	emptied bool              // a folder has lost all files, like the mount point of a missing volume
+
+	missingVolumes []string // the mount points that only the good recovery point has
 
 	goneBlocks map[version]goneBlock // the same for the blocks of large files
 	oneIn      int64                 // only a random sample of the blocks is in goneBlocks, to limit the memory
@@ -221,6 +226,9 @@ func (c *comparison) entries(ctx context.Context, before, now file) (err error) 
 func (c *comparison) files(ctx context.Context, before, now file) (err error) {
 	had, has := before.path != "" && before.mode.IsRegular(), now.path != "" && now.mode.IsRegular()
 	inBoth := had && has
+	if had && !has {
+		c.noteVanished(before.path)
+	}
 	switch {
 	case inBoth && before.size >= fewBytes:
 		err = c.countBlocks(ctx, before, 1)

@@ -49,8 +49,9 @@ type reading struct {
 	needs    needs
 	machine  *MachineNote // after a machine is stored
 
-	mu      sync.Mutex // guards changed
+	mu      sync.Mutex // guards changed and volumes
 	changed []string   // files that changed while they were read, see note
+	volumes []string   // mount points below the top folder, see note
 }
 
 // store stores the source and returns its top folder. Unless all is true, it does not read the files that have not changed
@@ -214,6 +215,7 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 	case err != nil:
 		err = r.failed(at, err)
 	case f.mode.IsDir():
+		r.noteVolume(h, at)
 		f, err = r.folder(ctx, h, f, before)
 	default:
 		if f, err = r.file(ctx, h, f, before); err != nil {

@@ -109,7 +109,7 @@ func (t *Destination) inspectPath(path string) error {
 		return err
 	}
 	t.Device, t.Folder, t.File = info.Mode()&fs.ModeDevice != 0, info.IsDir(), info.Mode().IsRegular()
-	t.MountPoint, t.User = isMountPoint(f), info.Sys().(*syscall.Stat_t).Uid
+	t.MountPoint, t.User = safepath.IsMountPoint(f), info.Sys().(*syscall.Stat_t).Uid
 	mounts, _ := safepath.Mounts() // nothing works without /proc
 	inside, showing := safepath.Attached(mounts, safepath.RealPath(f))
 	t.Mounts, t.Bound = someOf(inside), someOf(showing)
@@ -147,19 +147,6 @@ func (t *Destination) inspectFolder(folder string) {
 	if number, is := errors.AsType[unix.Errno](err); is { // inspectPath notes a refused link
 		t.Unwritable = folder + ": " + number.Error()
 	}
-}
-
-// isMountPoint also finds bind mounts, which have the device of their parent.
-func isMountPoint(f *os.File) bool {
-	var own, parent unix.Statx_t
-	above := filepath.Dir(safepath.RealPath(f))
-	if unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, 0, &own) != nil || unix.Statx(unix.AT_FDCWD, above, 0, 0, &parent) != nil {
-		return false
-	}
-	if own.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 {
-		return own.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
-	}
-	return own.Dev_major != parent.Dev_major || own.Dev_minor != parent.Dev_minor // before Linux 5.8
 }
 
 func hasCapability(capability int) bool {

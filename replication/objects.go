@@ -131,7 +131,7 @@ func (j *job) openPass(ctx context.Context, r request, o *objects.Options) (*obj
 		return nil, generations{}, err
 	}
 	o.SourceIsOlder, o.TargetIsOlder = before.checkSource, before.targetIsOlder()
-	o.To, o.Target = written.Place, to.Name
+	o.To, o.Source, o.Target = written.Place, from.Name, to.Name
 	o.Confirm = func(ctx context.Context) error { return atTarget.confirm(ctx, r.direction) }
 	pass := objects.NewPass(*o)
 	if j.dataset.Service == "" {

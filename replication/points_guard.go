@@ -43,6 +43,9 @@ func ChangeText(c *backup.Change) string {
 	if c.Replaced {
 		return "it is of another server than the base backup of " + utcSecond(c.Good)
 	}
+	if c.Unmounted != "" {
+		return fmt.Sprintf("it lacks files of the volume at %s/, which was mounted at %s", c.Unmounted, utcSecond(c.Good))
+	}
 	amount := words.Bytes(float64(c.Bytes)) + " of " + words.Bytes(float64(c.OfBytes))
 	if c.Files > 0 {
 		amount = fmt.Sprintf("%s of %s files (%s)", words.Thousands(c.Files), words.Thousands(c.OfFiles), amount)
@@ -171,6 +174,10 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 		},
 		Remedy:  "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
 		Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
+	}
+	if s.Suspect.Unmounted != "" {
+		a.Reason = ChangeText(s.Suspect)
+		a.Remedy = "The good recovery points are kept. Mount the volume, or accept its loss with '" + s.AcceptCommand() + "'"
 	}
 	if s.Suspect.Inherited {
 		a.Remedy = "The good recovery points are kept. The new method can't show a repair: once the data is right, accept it with '" + s.AcceptCommand() + "'"

@@ -114,7 +114,7 @@ func (l *listing) folderItself(f folder, key string, empty bool) (more bool, err
 		return false, err
 	}
 	o := object(key, s, parseRecord(attribute(f.File, recordAttribute)))
-	o.Entry.Empty = empty
+	o.Entry.Empty, o.Entry.Mounted = empty, s.mounted
 	return l.add(o), nil
 }
 

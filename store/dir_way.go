@@ -114,6 +114,7 @@ type status struct {
 	inode                   uint64
 	links                   uint32
 	modified, changed, born int64
+	mounted                 bool // see Entry.Mounted
 }
 
 // status returns that of an entry. It follows no link.
@@ -138,6 +139,7 @@ func statx(fd int, name string, flags int) (status, error) {
 		mode: fs.FileMode(x.Mode).Perm() | entryTypes[x.Mode&unix.S_IFMT], user: int(x.Uid), group: int(x.Gid),
 		size: int64(x.Size), inode: x.Ino, links: x.Nlink,
 		modified: nanoseconds(x.Mtime), changed: nanoseconds(x.Ctime), born: nanoseconds(x.Mtime),
+		mounted: x.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0,
 	}
 	if x.Mode&unix.S_ISGID != 0 {
 		s.mode |= fs.ModeSetgid

@@ -47,8 +47,9 @@ type Entry struct {
 	Born     int64       `json:",omitempty"` // of its inode; Modified if the file system does not keep that time
 
 	// Only listings set these.
-	Recent bool `json:",omitempty"` // it may have changed after the listing began
-	Empty  bool `json:",omitempty"` // it is a folder without entries
+	Recent  bool `json:",omitempty"` // it may have changed after the listing began
+	Empty   bool `json:",omitempty"` // it is a folder without entries
+	Mounted bool `json:",omitzero"`  // it is a folder at which a volume is mounted; never before Linux 5.8
 }
 
 // IsLink reports whether it is a symbolic link.

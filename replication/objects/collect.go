@@ -274,7 +274,8 @@ func (r *Pass) takeBack(ctx context.Context, p pair) error {
 }
 
 // collect overwrites and deletes the objects of the source that were changed at the target. If these are more than
-// max_change, the target is damaged: the source wins, and the versions of the target are kept as conflicts.
+// max_change, or if the target lacks a volume, it is damaged: the source wins, and the versions of the target are kept
+// as conflicts.
 func (r *Pass) collect(ctx context.Context) error {
 	c := r.collector
 	if err := r.each(ctx, c.doubtful.list, r.settle); err != nil {
@@ -288,9 +289,10 @@ func (r *Pass) collect(ctx context.Context) error {
 		back.dropDeletes()
 	}
 	r.targets -= int(c.created.Load())
+	lacksVolume := len(r.missingVolumes(r.opts.Target, r.target)) > 0
 	switch count := int64(back.changes.count); {
 	case count == 0 && len(back.folders.removable) == 0:
-	case r.targets == 0 || r.tooMany(count, int64(r.sources)):
+	case r.targets == 0 || lacksVolume || r.tooMany(count, int64(r.sources)):
 		if err := r.each(ctx, back.changes.list, r.overrule); err != nil {
 			return err
 		}

@@ -65,6 +65,7 @@ type survey struct {
 	files   int          // and links
 	special *Kept        // sockets, pipes and devices
 	omitted *Kept        // links and empty folders, if the other side is a bucket
+	volumes []string     // the keys of the first mount points below top
 
 	newest   int64   // the last Entry.Changed
 	recent   bool    // an entry may have changed during the listing
@@ -99,6 +100,7 @@ func (c *copier) admit(at Place, o store.Object, s *survey) bool {
 		s.special = s.special.with(o.Key)
 		return false
 	}
+	s.noteVolume(o)
 	s.newest = max(s.newest, o.Entry.Changed)
 	s.recent = s.recent || o.Entry.Recent
 	switch {

@@ -31,6 +31,8 @@ type Findings struct {
 	Missing *Kept `json:"missing,omitempty"`
 	// Special are the sockets, pipes and devices at the source, which no copy has; nil if there are none.
 	Special *Kept `json:"special,omitempty"`
+	// Volumes are the mount points inside of the dataset, by the name of their store. They outlast a change of the direction.
+	Volumes map[string][]string `json:"volumes,omitzero"`
 	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
 	// have the files that were written there before. It is nil unless the dataset follows a service.
 	Collected map[string]time.Time `json:"collected,omitempty"`
@@ -44,6 +46,7 @@ func (f Findings) Brief() Findings {
 	f.Pending = f.Pending[:min(brief, len(f.Pending))]
 	f.Kept, f.Foreign, f.Conflicts, f.Arrived = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief(), f.Arrived.brief()
 	f.Missing, f.Special = f.Missing.brief(), f.Special.brief()
+	f.Volumes = nil // only runs need them
 	return f
 }
 

@@ -27,7 +27,7 @@ func (r *Pass) Begin(s *Findings, first, troubled bool) {
 	if s.History.Store != r.opts.Target {
 		s.History = r.opts.newHistory(start)
 	}
-	r.history = s.History
+	r.history, r.volumes = s.History, s.Volumes
 	if r.opts.Since.IsZero() {
 		return
 	}
@@ -205,7 +205,7 @@ func (r *Pass) Finish(s *Findings, err error) {
 		s.Missing = r.collector.stillMissing()
 	}
 	if r.scanned {
-		s.Special = r.source.special
+		s.Special, s.Volumes = r.source.special, r.volumesAfter(err == nil)
 	}
 	if err != nil {
 		return

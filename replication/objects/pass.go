@@ -20,6 +20,7 @@ import (
 type Options struct {
 	Dataset  string // its name is part of the folders for the trash and for conflicts
 	From, To Place
+	Source   string         // name of the store of From
 	Target   string         // name of the store of To
 	Features store.Features // of that store
 
@@ -82,6 +83,8 @@ type Pass struct {
 	keepBefore time.Time  // see Findings.KeepBefore
 	collector  *collector // nil unless the dataset follows a service
 	lost       *Kept      // see Findings.Conflicts
+
+	volumes map[string][]string // Findings.Volumes before this pass
 
 	source, target survey           // of the first listings
 	obstructed     *spool           // new objects whose place is taken until the deletes; nil after those
@@ -268,6 +271,9 @@ func (r *Pass) checkChanges(ctx context.Context) (*BlockedError, error) {
 	}
 	// It comes first: before an operator accepts many changes, the reason must say that they are old.
 	if blocked, err := r.olderSource(ctx); blocked != nil || err != nil {
+		return blocked, err
+	}
+	if blocked, err := r.unmountedSource(ctx); blocked != nil || err != nil {
 		return blocked, err
 	}
 	if blocked := r.blockReason(); blocked != nil {

@@ -336,6 +336,7 @@ func (r *Pass) listAgain(ctx context.Context) (found *survey, deleted bool, err 
 	if found.files == 0 && r.sources > 0 {
 		return nil, false, errBecameEmpty
 	}
+	r.source.volumes = found.volumes // one may have been unmounted since the last listing
 	err = passGone("")
 	return found, deleted, err
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // Mount is a line of mountinfo: see proc_pid_mountinfo(5).
@@ -23,6 +25,22 @@ func Mounts() (all []Mount, _ error) {
 		}
 	}
 	return all, err
+}
+
+// IsMountPoint reports whether a file system is mounted at an open file. It also finds bind mounts, which have the
+// device of their parent.
+func IsMountPoint(f *os.File) bool {
+	var own, parent unix.Statx_t
+	if unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, 0, &own) != nil {
+		return false
+	}
+	if own.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return own.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	}
+	if unix.Statx(unix.AT_FDCWD, filepath.Dir(RealPath(f)), 0, 0, &parent) != nil { // before Linux 5.8
+		return false
+	}
+	return own.Dev_major != parent.Dev_major || own.Dev_minor != parent.Dev_minor
 }
 
 // Attached returns the mount points that would stay with a folder if it was renamed: those inside of it, and those elsewhere
