@@ -69,6 +69,7 @@ func (d *doctor) stores() {
 		d.start(l.Name, func(ctx context.Context) Finding { return d.write(ctx, l, unpinned[l.Name]) })
 	}
 	d.folders()
+	d.contents()
 }
 
 func (d *doctor) source(ds replication.Dataset) {

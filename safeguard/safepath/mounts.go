@@ -48,7 +48,7 @@ func IsMountPoint(f *os.File) bool {
 func Attached(all []Mount, path string) (inside, showing []string) {
 	var holder Mount
 	for _, m := range all {
-		if within(path, m.Point) && len(m.Point) >= len(holder.Point) {
+		if Within(path, m.Point) && len(m.Point) >= len(holder.Point) {
 			holder = m
 		}
 	}
@@ -56,16 +56,16 @@ func Attached(all []Mount, path string) (inside, showing []string) {
 	for _, m := range all {
 		switch {
 		case m.Point == path:
-		case within(m.Point, path):
+		case Within(m.Point, path):
 			inside = append(inside, m.Point)
-		case m != holder && m.Device == holder.Device && within(m.Root, own):
+		case m != holder && m.Device == holder.Device && Within(m.Root, own):
 			showing = append(showing, m.Point)
 		}
 	}
 	return inside, showing
 }
 
-// within reports whether a clean path is a folder, or is below it.
-func within(path, folder string) bool {
+// Within reports whether a clean path is a folder, or is below it.
+func Within(path, folder string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(folder, "/")+"/")
 }

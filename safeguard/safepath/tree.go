@@ -99,6 +99,18 @@ func Measure(ctx context.Context, top *os.File, excludes func(path string) bool)
 	return files, bytes, err
 }
 
+// Links returns the paths of the symbolic links in an open tree, relative to top. Its arguments and its error are
+// like those of Measure, but excludes must not be nil.
+func Links(ctx context.Context, top *os.File, excludes func(path string) bool) (links []string, err error) {
+	err = walkTree(ctx, int(top.Fd()), ".", func(e entry) bool {
+		if e.is(unix.S_IFLNK) && !excludes(e.path) {
+			links = append(links, e.path)
+		}
+		return e.is(unix.S_IFDIR) && (e.path == "." || !excludes(e.path+"/"))
+	})
+	return links, err
+}
+
 // CheckTree returns the error of Check for the first refused link in a folder or below it, or nil.
 // It serves programs that follow all links, and can't see a link that appears later.
 func CheckTree(ctx context.Context, path string) error {

@@ -1,0 +1,143 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/safeguard/safepath"
+	"github.com/scloudstack/pharos/store"
+)
+
+const (
+	linkRemedy   = "make each of those folders a dataset of its own, unless its files do not matter"
+	volumeRemedy = "make each volume a store with a dataset of its own, and exclude it from this one"
+)
+
+// systemFolders have no data of applications. Each host has its own, and packages link to them.
+var systemFolders = []string{"/usr", "/etc", "/lib", "/run", "/dev", "/proc", "/sys"}
+
+// contents warns of the links and volumes in the folders of datasets whose files would not reach another site.
+func (d *doctor) contents() {
+	all := d.datasets()
+	covered := sync.OnceValue(func() []string { // it runs within the time limit, because a file system can hang
+		folders := slices.Clone(systemFolders)
+		for _, ds := range all {
+			folders = append(folders, d.sourceFolders(ds)...)
+		}
+		return folders
+	})
+	for _, ds := range all {
+		d.startAll("links of "+ds.Name, func(ctx context.Context) (findings []Finding) {
+			for _, folder := range d.sourceFolders(ds) {
+				findings = append(findings, outsideLinks(ctx, ds, folder, covered())...)
+			}
+			return findings
+		})
+		for _, l := range ds.Stores() {
+			path := d.Settings.Replication.LocalDirectory(l)
+			getsCopies := l.Name != ds.Source.Name || d.hasApplicationFolder(l)
+			if ds.Points == nil && path != "" && getsCopies {
+				d.startAll("volumes of "+ds.Name, func(context.Context) []Finding { return innerVolumes(ds, l) })
+			}
+		}
+	}
+}
+
+// sourceFolders returns the real paths on this host that are the source of a dataset, or become it with a move.
+func (d *doctor) sourceFolders(ds replication.Dataset) (folders []string) {
+	add := func(path string) {
+		if real, found := realFolder(path); found {
+			folders = append(folders, real)
+		}
+	}
+	if ds.Points != nil {
+		if d.copies(ds) {
+			add(ds.Source.Dir)
+		}
+		return folders
+	}
+	for _, l := range ds.Stores() {
+		if l.Name == ds.Source.Name || d.hasApplicationFolder(l) {
+			add(d.Settings.Replication.LocalDirectory(l))
+		}
+	}
+	return folders
+}
+
+// realFolder returns a configured path without links. Other tests report why it is no folder.
+func realFolder(path string) (_ string, found bool) {
+	f, err := safepath.OpenFolder(path)
+	if err != nil {
+		return "", false
+	}
+	defer f.Close()
+	return safepath.RealPath(f), true
+}
+
+// outsideLinks returns a warning if links in a source lead to folders that are not covered. Such a link is often left
+// when a part of the data has moved to a larger disk.
+func outsideLinks(ctx context.Context, ds replication.Dataset, folder string, covered []string) (findings []Finding) {
+	top, err := safepath.OpenFolder(folder)
+	if err != nil {
+		return nil // the test of the source reports it
+	}
+	defer top.Close()
+	excludes := func(path string) bool { return path == store.Folder || ds.Exclude.Match(path) }
+	links, _ := safepath.Links(ctx, top, excludes) // a run reports the folders that it can't read
+	links = slices.DeleteFunc(links, func(link string) bool { return !leadsOutside(filepath.Join(folder, link), covered) })
+	slices.Sort(links)
+	if len(links) > 0 {
+		const shown = 3
+		count := fmt.Sprint(len(links), " ", words.Plural(len(links), "link to a folder", "links to folders"))
+		text := fmt.Sprintf("it has %s outside of all datasets, such as %s: copies and backups have only the link, and not the files",
+			count, words.And(links[:min(len(links), shown)]))
+		findings = append(findings, Finding{Result: Warning, Text: text, Remedy: linkRemedy})
+	}
+	if ctx.Err() != nil {
+		findings = append(findings, notTested("not all of its folders were read in time", "raise --timeout"))
+	}
+	return findings
+}
+
+// leadsOutside reports whether a link leads to a folder that is in none of the covered ones.
+func leadsOutside(link string, covered []string) bool {
+	target, err := filepath.EvalSymlinks(link)
+	if err != nil {
+		return false
+	}
+	info, err := os.Stat(target)
+	isFolder := err == nil && info.IsDir()
+	return isFolder && !slices.ContainsFunc(covered, func(folder string) bool { return safepath.Within(target, folder) })
+}
+
+// innerVolumes returns a warning if volumes are mounted in a store where it gets the copies of a dataset. Copies are
+// written in store.Folder and then renamed, which works only within one mount.
+func innerVolumes(ds replication.Dataset, l replication.Location) []Finding {
+	root, found := realFolder(l.Dir)
+	if !found {
+		return nil
+	}
+	mounts, _ := safepath.Mounts() // nothing works without /proc
+	inside, _ := safepath.Attached(mounts, root)
+	var volumes []string
+	for _, point := range inside {
+		path := strings.TrimPrefix(point[len(root):], "/")
+		key, inDataset := strings.CutPrefix(path+"/", l.Prefix)
+		holdsDataset := strings.HasPrefix(l.Prefix, path+"/")
+		if holdsDataset || inDataset && !ds.Exclude.Covers(key) {
+			volumes = append(volumes, path)
+		}
+	}
+	if len(volumes) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("the store %s has a volume at %s, to which no copy can be written", l.Name, words.And(volumes))
+	return []Finding{{Result: Warning, Text: text, Remedy: volumeRemedy}}
+}

@@ -1,0 +1,49 @@
+package doctor
+
+import (
+	"os"
+	"syscall"
+	"testing"
+
+	"github.com/scloudstack/pharos/integration/tier"
+)
+
+func TestLinksThatLeaveADataset(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	for _, name := range []string{"east/own/a", "west/.keep", "disk/videos/a", "disk/mail/a"} {
+		f.write(name, "text")
+	}
+	for link, target := range map[string]string{
+		"videos": f.path("disk/videos"), "own/relative": "../../disk/videos",
+		"inside": "own", "package": "/usr/share", "file": f.path("disk/videos/a"), "dangling": "/missing",
+		"excluded": f.path("disk/videos"), "other-dataset": f.path("disk/mail"),
+	} {
+		must(t, os.Symlink(target, f.path("east/"+link)))
+	}
+	in := f.load(f.pair("probe, replicate") + `
+stores: {east: {node: a, dir: $DIR/east}, disk: {node: a, dir: $DIR/disk}, west: {node: a, dir: $DIR/west}}
+datasets: {files: {from: east, to: west/files/, exclude: [excluded]}, mail: {from: disk/mail/, to: west/mail/}}`)
+	expect(t, in, "stores",
+		row{"source of files", OK, "east can be listed", ""},
+		row{"source of mail", OK, "disk can be listed", ""},
+		row{"west", OK, "can be written: ...", ""},
+		row{"links of files", Warning, "it has 2 links to folders outside of all datasets, such as own/relative and videos: ...", linkRemedy})
+}
+
+func TestVolumeInsideOfATarget(t *testing.T) {
+	tier.System(t)
+	f := newFolder(t)
+	for _, point := range []string{"east/archive", "west/files/archive", "west/files/cache", "west/other"} {
+		must(t, os.MkdirAll(f.path(point), 0o755))
+		must(t, syscall.Mount("tmpfs", f.path(point), "tmpfs", 0, ""))
+		t.Cleanup(func() { must(t, syscall.Unmount(f.path(point), 0)) })
+	}
+	in := f.load(f.pair("probe, replicate") + `
+stores: {east: {node: a, dir: $DIR/east}, west: {node: a, dir: $DIR/west}}
+datasets: {files: {from: east, to: west/files/, exclude: [cache/]}}`)
+	expect(t, in, "stores",
+		row{"source of files", OK, "east can be listed", ""},
+		row{"west", OK, "can be written: ...", ""},
+		row{"volumes of files", Warning, "the store west has a volume at files/archive, ...", volumeRemedy})
+}
