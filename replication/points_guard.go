@@ -43,9 +43,6 @@ func ChangeText(c *backup.Change) string {
 	if c.Replaced {
 		return "it is of another server than the base backup of " + utcSecond(c.Good)
 	}
-	if c.Unmounted != "" {
-		return fmt.Sprintf("it lacks files of the volume at %s/, which was mounted at %s", c.Unmounted, utcSecond(c.Good))
-	}
 	amount := words.Bytes(float64(c.Bytes)) + " of " + words.Bytes(float64(c.OfBytes))
 	if c.Files > 0 {
 		amount = fmt.Sprintf("%s of %s files (%s)", words.Thousands(c.Files), words.Thousands(c.OfFiles), amount)
@@ -53,7 +50,11 @@ func ChangeText(c *backup.Change) string {
 	if c.Inherited {
 		return "the method of the backups has changed, after " + amount + " had vanished since " + utcSecond(c.Good)
 	}
-	return amount + " have changed or vanished since " + c.Good.UTC().Format(time.DateTime)
+	changed := amount + " have changed or vanished since " + c.Good.UTC().Format(time.DateTime)
+	if c.Unmounted != "" { // with the amount, because --accept also accepts all other damage
+		return fmt.Sprintf("the volume at %s/ is no longer mounted, and in all %s", c.Unmounted, changed)
+	}
+	return changed
 }
 
 // AcceptCommand returns the command that accepts a suspect recovery point, or the loss of recovery points.
@@ -177,7 +178,7 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 	}
 	if s.Suspect.Unmounted != "" {
 		a.Reason = ChangeText(s.Suspect)
-		a.Remedy = "The good recovery points are kept. Mount the volume, or accept its loss with '" + s.AcceptCommand() + "'"
+		a.Remedy = "The good recovery points are kept. Mount the volume, or accept the whole change with '" + s.AcceptCommand() + "'"
 	}
 	if s.Suspect.Inherited {
 		a.Remedy = "The good recovery points are kept. The new method can't show a repair: once the data is right, accept it with '" + s.AcceptCommand() + "'"

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
@@ -60,6 +61,13 @@ func TestMissingVolumeOfSource(t *testing.T) {
 		time.Sleep(twoTurns)
 		w.expectAll("other=1")
 	})
+}
+
+func TestMissingVolumeHidesNoOtherDamage(t *testing.T) {
+	text := ChangeText(&backup.Change{Unmounted: "archive", Files: 110, OfFiles: 115})
+	if !strings.Contains(text, "archive/") || !strings.Contains(text, "110 of 115 files") {
+		t.Errorf("found %q, expected the volume and all changed files", text)
+	}
 }
 
 // TestMissingVolumeOfFormerSource restarts a drained site without a volume. Its files were not deleted there.
