@@ -47,7 +47,7 @@ func (r *Pass) unmountedSource(ctx context.Context) (*BlockedError, error) {
 	return nil, nil
 }
 
-// volumesAfter returns the next Findings.Volumes. Only a complete pass forgets a volume: both sides are equal then.
+// volumesAfter returns the next Findings.Volumes. Only a complete pass forgets a volume: no change below it is pending then.
 func (r *Pass) volumesAfter(complete bool) map[string][]string {
 	all := map[string][]string{}
 	maps.Copy(all, r.volumes)
