@@ -13,8 +13,8 @@ import (
 
 const aclAttribute = "system.posix_acl_access"
 
-// The permissions of the records in Folder, such as leases. They have no secrets, and the node must read those of a
-// restore that another user runs.
+// The permissions of Folder and its records, which a process of another user may have written. Most records are
+// below a private folder: see isPrivate.
 var (
 	recordFile   = permission{0o644, noGroup}
 	recordFolder = permission{0o755, noGroup}
@@ -73,10 +73,11 @@ func (w *way) makeFolders(wanted []permission, o owner) error {
 		if err := w.advance(); err != unix.ENOENT {
 			return err
 		}
-		p := privateFolder
-		if at := len(wanted) - len(w.names) + len(w.folders) - 1; w.keyOf(len(w.folders)) == Folder {
+		p, key := privateFolder, w.keyOf(len(w.folders))
+		at := len(wanted) - len(w.names) + len(w.folders) - 1
+		if key == Folder {
 			p = recordFolder
-		} else if at >= 0 {
+		} else if at >= 0 && !isPrivate(key) {
 			p = wanted[at]
 		}
 		err := w.change(func(in folder) error { return makeFolder(in, w.next(), p, o) })

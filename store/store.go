@@ -23,6 +23,13 @@ const Leases = Folder + "lease/"
 // writes them to its disk at once: otherwise a loss of power would look the same.
 const Generations = Folder + "generation/"
 
+// Runs and Restores are the prefixes of the markers of copies and of unfinished restores. They name no files. In a
+// directory, all users can read them: a backup or a restore can have another user than the node.
+const (
+	Runs     = Folder + "runs/"
+	Restores = Folder + "restoring/"
+)
+
 // Absent is the condition of a write that must not replace an object.
 const Absent = "*"
 

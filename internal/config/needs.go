@@ -164,6 +164,21 @@ func (s *Settings) ApplicationFolders() (list []appfolder.Folder) {
 	return list
 }
 
+// LocalStores returns the directories on this node that are stores of copies.
+func (s *Settings) LocalStores() (dirs []string) {
+	for _, d := range s.Replication.Datasets {
+		if d.Points != nil { // its source may be the store of another node, and a backup never changes it
+			continue
+		}
+		for _, l := range d.Stores() {
+			if s.Replication.LocalDirectory(l) != "" && !slices.Contains(dirs, l.Dir) {
+				dirs = append(dirs, l.Dir)
+			}
+		}
+	}
+	return dirs
+}
+
 // usesAt reports whether a service or a plan can make a site the source of a dataset.
 func (s *Settings) usesAt(d replication.Dataset, site policy.SiteID) bool {
 	serves := func(v policy.Service) bool { return string(v.ID) == d.Service && hasEndpoint(v, site) }

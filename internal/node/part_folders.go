@@ -35,10 +35,10 @@ func (f *folders) states() appfolder.States {
 func (n *Node) foldersPart(b *builder) (part, error) {
 	f := &n.folders
 	f.own.Node, f.reports = string(b.settings.Node.Name), &n.reports
-	f.own.Set(b.settings.ApplicationFolders())
+	f.own.Set(b.settings.ApplicationFolders(), b.settings.LocalStores())
 	p := part{
 		name:   foldersName,
-		apply:  infallible(func(s *config.Settings) { f.own.Set(s.ApplicationFolders()) }),
+		apply:  infallible(func(s *config.Settings) { f.own.Set(s.ApplicationFolders(), s.LocalStores()) }),
 		status: func(s *api.Status) { s.Folders = f.states() },
 	}
 	if b.settings.Node.Roles.Replicate {

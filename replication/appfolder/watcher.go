@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/safeguard/supervise"
+	"github.com/scloudstack/pharos/store"
 )
 
 const (
@@ -14,20 +15,21 @@ const (
 	inspectedEntries = 1000
 )
 
-// Watcher inspects the folders of a node again and again.
+// Watcher inspects the folders of a node again and again, and keeps the records in its stores private.
 type Watcher struct {
 	Node string
 
 	mu      sync.Mutex // guards the fields below
 	folders []Folder
+	stores  []string
 	states  States
 }
 
-// Set replaces the folders, from the next inspection on.
-func (w *Watcher) Set(folders []Folder) {
+// Set replaces the folders and the directories of the stores, from the next inspection on.
+func (w *Watcher) Set(folders []Folder, stores []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.folders = folders
+	w.folders, w.stores = folders, stores
 }
 
 // States returns the results of the last inspection. The caller must not change them.
@@ -41,8 +43,11 @@ func (w *Watcher) States() States {
 func (w *Watcher) Run(ctx context.Context) error {
 	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
 		w.mu.Lock()
-		folders := w.folders
+		folders, stores := w.folders, w.stores
 		w.mu.Unlock()
+		for _, dir := range stores {
+			_ = store.Protect(dir) // a node that may not change its records can't write new ones either
+		}
 		var states States
 		for _, f := range folders {
 			if s, _, err := Inspect(ctx, f, inspectedEntries); err == nil { // otherwise the copy fails too, with an alarm

@@ -38,7 +38,7 @@ const (
 )
 
 // MarkerKey returns the key of a dataset's marker.
-func MarkerKey(dataset string) string { return store.Folder + "runs/" + dataset + "/phase" }
+func MarkerKey(dataset string) string { return store.Runs + dataset + "/phase" }
 
 // Mark is the content of a marker.
 type Mark struct {

@@ -29,7 +29,7 @@ type Restored struct {
 }
 
 // restoring is the folder of the markers of restores that have not finished. See duringRestore.
-const restoring = store.Folder + "restoring/"
+const restoring = store.Restores
 
 // restoreMarker returns the key of a restore's marker: the folder that is restored, and a name that is different for each
 // copy and prefix. So parallel restores have their own markers, and a restore that is started again uses the same marker.
