@@ -53,12 +53,20 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 		if after, awaited := d.Awaited[site]; awaited {
 			files := policy.FilesAfter(site, after, v.clock)
 			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns, and rows can name them until then", d.Source, files)})
-		} else if d.Source == site && slices.ContainsFunc(affected, func(s Service) bool { return s.Service == d.Service }) {
-			// The copy turns only when the lease of its lost owner has expired, but the files are missing now.
+		} else if v.leftBehind(d, site) {
 			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("the last files written at %s follow when it returns, and rows can name them until then", site)})
 		}
 	}
 	return list
+}
+
+// leftBehind reports whether a failed site is still the source of a dataset whose service has moved. The copy
+// turns only when the lease of its lost owner has expired, but the files are missing now.
+func (v *view) leftBehind(d policy.DatasetStatus, site policy.SiteID) bool {
+	moved := func(s Service) bool {
+		return s.Service == d.Service && len(s.Answered) > 0 && !slices.Contains(s.Answered, site)
+	}
+	return d.Source == site && slices.ContainsFunc(v.services, moved)
 }
 
 // outageTime returns the time from the failure of a site until a service had working endpoints and

@@ -59,6 +59,7 @@ func TestMissingFilesAreNamedBeforeTheirCopyTurns(t *testing.T) {
 	if diff := cmp.Diff(want, words.Each(s.Problems[0].Effects, Effect.String)); diff != "" {
 		t.Error(diff)
 	}
+	wantOnScreen(t, screenOf(st, NodeReport{Datasets: datasets}), "uploads lacks the last files written at city-a.", "!mail")
 }
 
 func TestProblemsThatExplainWarnings(t *testing.T) {

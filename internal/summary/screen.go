@@ -175,20 +175,28 @@ func (s *screen) dataAtRisk(p Problem, covered []Problem) string {
 	return text
 }
 
-// missingFiles names the datasets that lack files of failed sites, with the earliest time; "" if
-// there are none.
+// missingFiles names the datasets that lack files of failed sites, with the earliest time if that is
+// known; "" if there are none.
 func (s *screen) missingFiles(sites []policy.SiteID) (text string) {
+	lack := func(names []string, files string) {
+		text = addSentence(text, fmt.Sprintf("%s %s %s.", shorten(names), words.Plural(len(names), "lacks", "lack"), files))
+	}
 	for _, site := range sites {
-		var names []string
+		var names, unturned []string
 		var times []time.Time
+		drained := s.siteState(*s.site(site)) == SiteDrained // a drain copies the files first
 		for _, d := range s.datasets {
 			if since, awaited := d.Awaited[site]; awaited {
 				names, times = append(names, d.Dataset), append(times, since)
+			} else if s.leftBehind(d, site) && !drained {
+				unturned = append(unturned, d.Dataset)
 			}
 		}
 		if len(names) > 0 {
-			files := policy.FilesAfter(site, slices.MinFunc(times, time.Time.Compare), s.clock)
-			text = addSentence(text, fmt.Sprintf("%s %s %s.", shorten(names), words.Plural(len(names), "lacks", "lack"), files))
+			lack(names, policy.FilesAfter(site, slices.MinFunc(times, time.Time.Compare), s.clock))
+		}
+		if len(unturned) > 0 {
+			lack(unturned, "the last files written at "+string(site))
 		}
 	}
 	return text
