@@ -163,6 +163,10 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 	for _, w := range words.Unique(res.Preview.Warnings) { // an order for several sites can repeat a warning
 		p.linef("%s %s", p.paint(yellow, "warning:"), w)
 	}
+	moves := slices.ContainsFunc(res.Preview.Names, func(n policy.PreviewName) bool { return n.Changed })
+	if r.Kind == policy.KindDrain && !r.Clear && moves {
+		p.openConnections()
+	}
 	p.waiting(res.Preview.Waiting)
 	done := summary.Describe(r.Order("")).Done
 	switch {
@@ -179,6 +183,11 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 		p.linef("The audit has both orders: pharos audit list --kind order")
 	}
 	p.storedOn(res.Nodes)
+}
+
+// openConnections says that a new answer does not move the clients that are connected.
+func (p *page) openConnections() {
+	p.linef("%s open connections stay at the former site. To move them, restart the application there.", p.paint(yellow, "note:"))
 }
 
 // approval prints the statements that an operator must confirm before an order, and its role if operate is too low.

@@ -67,3 +67,11 @@ func TestDrainAcceptsAPrefix(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestMovesNameOpenConnections(t *testing.T) {
+	const note = "note: open connections stay at the former site. To move them, restart the application there.\n"
+	res := api.OrderResult{DryRun: true, Preview: policy.Preview{Names: []policy.PreviewName{{Name: "www.", Before: "a", After: "b", Changed: true}}}}
+	wantPage(t, "www.  a  →  b\n"+note+"Dry run. Nothing was changed.\n", func(p *page) {
+		p.orderResult(api.OrderRequest{Kind: policy.KindDrain, Key: "site/city-a"}, res)
+	})
+}

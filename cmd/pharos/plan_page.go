@@ -88,6 +88,9 @@ func (p *page) newSteps(run plan.Run, shown []plan.StepRecord) []plan.StepRecord
 			shown = append(shown, s)
 			if s.Step == plan.StepRedirect && !run.Moved.IsZero() {
 				p.movedText(run)
+				if run.Planned() && run.Database == "" { // the fence of a pair ends its sessions
+					p.openConnections()
+				}
 			}
 			stated := run.Database != "" && run.Compared() // at the end of step redirect
 			if s.Step == plan.StepProtect && redirected && run.Planned() && len(run.Databases) > 0 && !stated {
