@@ -91,7 +91,7 @@ func (a *app) awaitTTL(ctx context.Context, d policy.Status, copies []replicatio
 			wait = max(wait, name.Changed.Add(time.Duration(name.TTL)*time.Second).Sub(d.Now))
 		}
 	}
-	a.errPage().linef("Waiting for the TTL (%s), and for the files that are written until then.", words.Exact(wait.Round(time.Second)))
+	a.errPage().linef("Waiting for the TTL (%s left), and for the files that are written until then.", words.Exact(wait.Round(time.Second)))
 	const lastRequests = time.Second // those that began just before its end
 	supervise.Sleep(ctx, wait+lastRequests)
 	return ctx.Err()
