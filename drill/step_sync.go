@@ -194,7 +194,7 @@ func (x *execution) readCopies(ctx context.Context) (evidence []string, err erro
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		evidence = append(evidence, fmt.Sprintf("%s: %d of %s match their checksums", name, read.Objects-read.Unverified, words.Count(int(read.Objects), "object")))
+		evidence = append(evidence, name+": "+readText(read))
 		x.omitIf(true, "the age and completeness of %s", name)
 		x.omitIf(read.Unverified > 0, "the contents of %s of %s (%s)", words.Count(int(read.Unverified), "object"), name, read.Reason)
 		x.omitIf(read.Unwritten > 0, "the use of %s of %s (no room, or no valid file name)", words.Count(int(read.Unwritten), "object"), name)
@@ -214,4 +214,13 @@ func freeSpace(dir string) int64 {
 	var disk unix.Statfs_t
 	_ = unix.Statfs(dir, &disk) // then there is no room
 	return int64(disk.Bavail) * int64(disk.Bsize)
+}
+
+// readText describes a copy that was read without an error, so that no object is known to be damaged.
+func readText(read objects.ReadResult) string {
+	text := fmt.Sprintf("%d of %s match their checksums", read.Objects-read.Unverified, words.Count(int(read.Objects), "object"))
+	if read.Unverified > 0 {
+		text += fmt.Sprintf(", and %d can't be checked (%s)", read.Unverified, read.Reason)
+	}
+	return text
 }
