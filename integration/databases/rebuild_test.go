@@ -168,3 +168,26 @@ func TestRebuildKeepsIncludedSettings(t *testing.T) {
 		}
 	}
 }
+
+// TestRebuildKeepsLinkedLog copies all data to a server whose log has its own volume. The kept data needs its former log.
+func TestRebuildKeepsLinkedLog(t *testing.T) {
+	tier.System(t)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	p.sql("remote", "SELECT pg_promote()")
+	p.sql("city-a", "SET synchronous_commit = local; CREATE TABLE lost AS SELECT 42")
+	p.run("city-a", p.programs+"pg_ctl", "-D", "city-a", "-m", "fast", "stop")
+	p.run("city-a", "sh", "-c", "mv city-a/pg_wal volume && mkdir -m 0 volume/lost+found && ln -s ../volume city-a/pg_wal")
+	p.rebuild("city-a", "--full 10.1.0.3:5432")
+	if log, err := filepath.EvalSymlinks(p.dir + "/city-a/pg_wal"); err != nil || filepath.Base(log) != "volume" {
+		t.Errorf("found the log in %s, %v, expected it on its volume", log, err)
+	}
+	if role := p.sql("city-a", "SELECT pg_is_in_recovery()"); role != "t" {
+		t.Errorf("found %q, expected a replica", role)
+	}
+	kept := p.command(p.programs+"postgres", "--single", "-D", p.copies("city-a")[0], "-c", "synchronous_standby_names=", "postgres")
+	kept.Stdin = strings.NewReader("TABLE lost\n")
+	if out, err := kept.CombinedOutput(); err != nil || !strings.Contains(string(out), `"42"`) {
+		t.Errorf("found %v, expected the lost row in the kept data:\n%s", err, out)
+	}
+}
