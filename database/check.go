@@ -8,39 +8,42 @@ import (
 )
 
 // Check logs in at a member with the account for a purpose. It returns the privileges and the settings that prevent the
-// work of that account, and changes nothing. The error is of type *Error, or fs.ErrNotExist if this host lacks the account.
-func Check(ctx context.Context, d Config, m Member, p Purpose) ([]words.Obstacle, error) {
+// work of that account, and the risks of Review. It changes nothing. The error is of type *Error, or fs.ErrNotExist if this
+// host lacks the account.
+func Check(ctx context.Context, d Config, m Member, p Purpose) (obstacles, risks []words.Obstacle, err error) {
 	switch p {
 	case Admin:
 		return checkAdmin(ctx, d, m)
 	case Backup:
 		dsn, err := d.Engine.DSN(m.Backup)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		return d.Engine.protocol.checkBackup(ctx, dsn)
+		obstacles, err = d.Engine.protocol.checkBackup(ctx, dsn)
+		return obstacles, nil, err
 	case Compare:
-		return checkCompare(ctx, d, m)
+		obstacles, err = checkCompare(ctx, d, m)
+		return obstacles, nil, err
 	case Monitor:
 		s := NewServer(d.Engine, m.Monitor)
 		defer s.Close()
 		_, err := s.Read(ctx)
-		return nil, err
+		return nil, nil, err
 	}
-	return nil, nil // only replicas use that account
+	return nil, nil, nil // only replicas use that account
 }
 
 // checkAdmin returns the obstacles of a plan and, for a member of a pair, those of an automatic failover.
-func checkAdmin(ctx context.Context, d Config, m Member) ([]words.Obstacle, error) {
+func checkAdmin(ctx context.Context, d Config, m Member) (obstacles, risks []words.Obstacle, err error) {
 	c, err := Connect(ctx, d.Engine, m.Admin)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer c.Close()
 	condition, err := c.Inspect(ctx)
 	list := condition.Obstacles
 	if err != nil || condition.Role == Unknown {
-		return list, err
+		return list, nil, err
 	}
 	if condition.Role == Replica && condition.Writable && d.Engine.WritableReplicas {
 		list = append(list, words.NewObstacle("the replica accepts writes of applications", "run SET GLOBAL read_only = 1; CALL pharos.keep_fence(TRUE) there"))
@@ -52,7 +55,7 @@ func checkAdmin(ctx context.Context, d Config, m Member) ([]words.Obstacle, erro
 		pair, err = c.Pair(ctx)
 		list = append(list, pair.Obstacles...)
 	}
-	return distinct(list), err
+	return distinct(list), review.Risks, err
 }
 
 // distinct removes repetitions: plans and pairs have some obstacles in common.

@@ -13,7 +13,7 @@ import (
 )
 
 const mariaSettings = `
-SELECT pharos.read_only_settings() AS places, @@global.tx_read_only AS tx_read_only,
+SELECT pharos.read_only_settings() AS places, @@global.tx_read_only AS tx_read_only, @@slave_exec_mode AS exec_mode,
   @@replicate_do_db AS replicate_do_db, @@replicate_ignore_db AS replicate_ignore_db,
   @@replicate_do_table AS replicate_do_table, @@replicate_ignore_table AS replicate_ignore_table,
   @@replicate_wild_do_table AS replicate_wild_do_table, @@replicate_wild_ignore_table AS replicate_wild_ignore_table`
@@ -39,6 +39,9 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 			}
 		}
 	}
+	if settings["exec_mode"] != "IDEMPOTENT" { // that mode skips the changes of missing rows
+		found.Risks = c.memoryTables(ctx)
+	}
 	if len(sources) > 0 {
 		found.Obstacles = append(found.Obstacles, closingSettings(settings)...)
 		return found, nil
@@ -51,6 +54,20 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 	exemptions, err := c.listed(ctx, "exemptions", "routines that pass the fence are not visible")
 	found.Obstacles = append(found.Obstacles, exemptions...)
 	return found, err
+}
+
+// memoryTables returns the risk of MEMORY tables. A failure is only a risk too: the search is slow with very many tables.
+func (c mariaControl) memoryTables(ctx context.Context) []words.Obstacle {
+	r, err := one(c.query(ctx, "SET STATEMENT max_statement_time = 1 FOR SELECT pharos.memory_tables() AS list"))
+	if err != nil {
+		return []words.Obstacle{words.Failure("MEMORY tables, which can stop a replica after its restart, can't be listed", err).
+			Until("run deploy/databases/mariadb.sql, or look for them in information_schema.tables")}
+	}
+	if r["list"] == "" {
+		return nil
+	}
+	return []words.Obstacle{words.NewObstacle("a restart empties the MEMORY tables of a replica ("+r["list"]+"), so that the next change of a row stops its replication",
+		"change them to InnoDB. If their rows may be lost, you can set slave_exec_mode = IDEMPOTENT on all members instead")}
 }
 
 // closingSettings returns the settings with which a promoted replica rejects writes.

@@ -32,7 +32,7 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 			found.Obstacles = append(found.Obstacles, words.Failure("its settings and events can't be checked", err).Until("repair that, then run "+r.run.dryRun()))
 		}
 		obstacles = append(obstacles, m.own(found.Obstacles)...)
-		for _, text := range found.LeftBehind {
+		for _, text := range append(found.LeftBehind, words.Each(found.Risks, words.Obstacle.String)...) {
 			if text = s.Name + ": " + text; !slices.Contains(warnings, text) {
 				warnings = append(warnings, text)
 			}

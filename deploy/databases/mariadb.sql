@@ -115,6 +115,11 @@ CREATE OR REPLACE FUNCTION pharos.read_only_settings() RETURNS TEXT SQL SECURITY
     UNION SELECT convert(place USING utf8mb4), place NOT LIKE '%rebuild.cnf' FROM pharos.read_only_origin) p
   WHERE coalesce(load_file(place) REGEXP '(?mi)^[[:blank:]]*(loose[-_])?read[-_]only[[:blank:]]*(=[[:blank:]]*["'']?(1|on|true)|#|[[:space:]]*$)', recorded));
 
+-- This function lists the MEMORY tables, which the account admin can't see. It opens no table.
+CREATE OR REPLACE FUNCTION pharos.memory_tables() RETURNS TEXT SQL SECURITY DEFINER READS SQL DATA RETURN (
+  SELECT concat(count(*), ' in all: ', group_concat(table_schema, '.', table_name ORDER BY table_schema, table_name SEPARATOR ', ' LIMIT 10))
+  FROM information_schema.tables WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE');
+
 -- A replica disables all scheduled events. This procedure gives one its former state at the new primary. ALTER EVENT
 -- would make root its definer, unless the statement names the present one.
 -- The version changes with each ALTER EVENT. It is NULL while a second change could get the same time, and for a single

@@ -11,6 +11,7 @@ import (
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -110,4 +111,29 @@ func (m mariadb) testEvents() {
 		m.t.Errorf("found %q, expected %q", found, want)
 	}
 	m.sql("city-a", "SET NAMES utf8mb4; DROP EVENT "+name)
+}
+
+// TestMemoryTablesAreNamed expects a warning of the doctor and of the dry run, until the replicas tolerate missing rows.
+func TestMemoryTablesAreNamed(t *testing.T) {
+	tier.System(t)
+	e := createMariaDBPlan(t)
+	e.sql("city-a", "CREATE TABLE shop.carts (id INT PRIMARY KEY) ENGINE MEMORY")
+	c := startCluster(t, e.network, e.name, e.dsn)
+	expect := func(named bool) {
+		t.Helper()
+		for _, command := range []string{"doctor databases", "switchover to-remote --dry-run"} {
+			testkit.Eventually(t, func() error {
+				out, err := c.nodes[owner].Run(strings.Fields(command)...)
+				if err != nil || strings.Contains(out, "shop.carts") != named {
+					return fmt.Errorf("%s: found %v, expected no failure, and the table: %t\n%s", command, err, named, out)
+				}
+				return nil
+			})
+		}
+	}
+	expect(true)
+	for _, site := range sites {
+		e.sql(site, "SET GLOBAL slave_exec_mode = IDEMPOTENT")
+	}
+	expect(false)
 }

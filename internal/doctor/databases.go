@@ -75,7 +75,7 @@ func (d *doctor) account(ctx context.Context, db database.Config, m database.Mem
 	if purpose == database.Monitor {
 		return monitor(ctx, db, m.Monitor)
 	}
-	obstacles, err := database.Check(ctx, db, m, purpose)
+	obstacles, risks, err := database.Check(ctx, db, m, purpose)
 	found := words.Each(obstacles, func(o words.Obstacle) Finding { return failed(o.Cause(), o.Next()) })
 	if purpose == database.Backup {
 		found = append(found, slices.DeleteFunc(words.Each(dblog.Programs(db.Engine), installed), func(f Finding) bool { return f.Result == OK })...)
@@ -83,7 +83,14 @@ func (d *doctor) account(ctx context.Context, db database.Config, m database.Mem
 	if len(found) == 0 {
 		found = []Finding{passed("has the privileges and settings that it needs")}
 	}
+	if len(db.Members) > 1 { // a single server has no replica
+		found = append(found, words.Each(risks, riskFinding)...)
+	}
 	return found, err
+}
+
+func riskFinding(o words.Obstacle) Finding {
+	return Finding{Result: Warning, Text: o.Cause(), Remedy: o.Next()}
 }
 
 func faultOf(err error) database.Fault {
@@ -120,10 +127,7 @@ func monitor(ctx context.Context, db database.Config, l database.Login) ([]Findi
 		return found, err
 	}
 	settings, err := server.Retention(ctx)
-	for _, o := range settings {
-		found = append(found, Finding{Result: Warning, Text: o.Cause(), Remedy: o.Next()})
-	}
-	return found, err
+	return append(found, words.Each(settings, riskFinding)...), err
 }
 
 // sameLimits names each member that can't be the replica of another member. Any of them may become the primary.
@@ -144,7 +148,7 @@ func (d *doctor) sameLimits(ctx context.Context, db database.Config) (found []Fi
 	for i, m := range members {
 		for j, other := range members {
 			if low := states[i].Limits.Below(states[j].Limits, other.Site); low != nil {
-				found = append(found, Finding{Result: Warning, Text: low.Cause(), Remedy: low.Next()}.of("at "+string(m.Site)))
+				found = append(found, riskFinding(*low).of("at "+string(m.Site)))
 			}
 		}
 	}

@@ -239,7 +239,7 @@ func (s *Setup) checkMember(ctx context.Context, m database.Member) (list []word
 	}
 	m = database.Member{Site: m.Site, Monitor: login(database.Monitor), Admin: login(database.Admin), Backup: login(database.Backup), Compare: login(database.Compare)}
 	for _, p := range s.purposes {
-		found, err := database.Check(ctx, s.db, m, p)
+		found, _, err := database.Check(ctx, s.db, m, p)
 		if err != nil {
 			return list, err
 		}
