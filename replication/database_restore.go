@@ -51,6 +51,8 @@ type RestoredDatabase struct {
 	Unmapped []string `json:"unmapped_owners,omitzero"`
 	// Unproven is that of dblog.Replayed.
 	Unproven string `json:"unproven,omitzero"`
+	// Warnings are those of dblog.Replayed.
+	Warnings []string `json:"warnings,omitzero"`
 	// Replaced reports that later base backups were left out, because they are of another server.
 	Replaced bool `json:"server_replaced,omitempty"`
 	// Log is the result of the comparison of the restored log with the signed state of the dataset.
@@ -153,7 +155,7 @@ func (m databaseMethod) restore(ctx context.Context, r RestoreRequest, p *meter.
 		return Restored{}, err
 	}
 	result.Start, result.Events, result.Unlogged = done.Start, done.Events, done.Unlogged
-	result.Unproven, result.Unmapped = done.Unproven, done.Unmapped
+	result.Unproven, result.Unmapped, result.Warnings = done.Unproven, done.Unmapped, done.Warnings
 	result.check(done, due, state)
 	result.Inexact = joinReasons(known.inexactBetween(stored.list[i].Start(), orLatest(r.At)), stored.list[i].Inexact, done.Inexact)
 	return Restored{Database: result}, nil

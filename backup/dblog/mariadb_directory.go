@@ -100,14 +100,16 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		return done, err
 	}
 	var source mariaSettings
+	var host mariaHost
 	if files {
 		from, err = d.unpackFiles(ctx, base)
 		if err == nil {
 			source, err = filesSettings(d.files.Root)
+			host = filesHost(d.files.Root)
 		}
 		r.Base = strings.NewReader(adoptLinkedTables)
 	} else {
-		source = dumpSettings(base)
+		source, host = dumpSettings(base), dumpHost(base)
 		r.Base = io.MultiReader(strings.NewReader(dropRoot), base)
 		err = d.install(ctx, source)
 	}
@@ -117,6 +119,9 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 	err = d.serve(ctx, func(server *mariaDB) (err error) {
 		server.Log = m.Log
 		done, err = server.load(ctx, r, from)
+		if err == nil {
+			done.Warnings = host.warningsFor(ctx, server)
+		}
 		return err
 	})
 	if err != nil {

@@ -29,6 +29,7 @@ type dump struct {
 	lockedRows    bytes.Buffer // of the tables that are locked
 	serverNeeds   []string     // the settings that it can't bring along
 	settings      mariaSettings
+	host          mariaHost
 }
 
 // mostLocked is the size in bytes of the MyISAM tables that a dump reads while writes to them wait.
@@ -412,7 +413,7 @@ func quoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", 
 func (d *dump) write(ctx context.Context, to io.Writer) error {
 	w := bufio.NewWriterSize(to, 1<<20) // it keeps the first error
 	_, _ = fmt.Fprintf(w, "-- CHANGE MASTER TO MASTER_LOG_FILE='%s', MASTER_LOG_POS=%d;", d.file, d.offset)
-	_, _ = fmt.Fprintf(w, "%s %s\n%s\n%s", settingsOfDump, strings.Join(d.settings, " "), d.before.Bytes(), loadSession)
+	_, _ = fmt.Fprintf(w, "%s %s%s%s\n%s", settingsOfDump, strings.Join(d.settings, " "), d.host.comment(), d.before.Bytes(), loadSession)
 	_, _ = d.lockedRows.WriteTo(w)
 	if err := d.writeTables(ctx, w, false); err != nil {
 		return err

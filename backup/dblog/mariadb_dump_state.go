@@ -3,6 +3,7 @@ package dblog
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
 )
@@ -43,6 +44,10 @@ func (d *dump) readServerState(ctx context.Context) error {
 		return err
 	}
 	d.settings, err = readSettings(ctx, d.snapshot, pluginsOfDump)
+	if err != nil {
+		return err
+	}
+	d.host, err = readHost(ctx, d.snapshot, time.Now())
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,11 @@ func (m *mariaDB) startFileCopy(ctx context.Context, client *sql.DB) (*BaseBacku
 	if err != nil {
 		return nil, err
 	}
-	first := bytes.NewReader(streamOfFile(settingsOfFiles, "[mysqld]\n"+own.String()))
+	host, err := readHost(ctx, client, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	first := bytes.NewReader(streamOfFile(settingsOfFiles, "[mysqld]\n"+own.String()+host.comment()))
 	running, cancel := context.WithCancelCause(ctx)
 	out, in := io.Pipe()
 	whole, messages := bufio.NewReaderSize(out, 1<<20), &backupMessages{}

@@ -157,7 +157,7 @@ func prepareCommand(dir string) []string {
 func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	if d.Dump {
 		from, err := startOfDump(base)
-		d.Settings = dumpSettings(base).String()
+		d.Settings, d.Host = dumpSettings(base).String(), dumpHost(base)
 		return from, cmp.Or(err, write(d.Root, stagedDump, 0o600, base), d.put(layoutFile, ""))
 	}
 	if err := unpackStream(base, d.Root); err != nil {
@@ -167,7 +167,7 @@ func (d *staged) stageBase(base *bufio.Reader) (logPosition, error) {
 	if err != nil {
 		return logPosition{}, err
 	}
-	d.Settings = source.String()
+	d.Settings, d.Host = source.String(), filesHost(d.Root)
 	layout, err := d.ReadFile(layoutFile)
 	err = cmp.Or(err, d.put(layoutFile, safeLayout(layout)),
 		d.removeMatches("*/*.isl", "*master*.info", "*relay-log*.info")) // links to tables of the live server, and its primaries
@@ -189,7 +189,9 @@ func (d *staged) startMariaDB(ctx context.Context, account string, networked boo
 		"--skip-slave-start", "--event-scheduler=OFF", "--skip-symbolic-links", "--skip-strict-password-validation", maxAllowedPacket,
 		"--innodb-buffer-pool-size=256M",
 	}
-	return d.start(ctx, program{argv: slices.Concat(argv, parseMariaSettings(d.Settings).options(), options), networked: networked})
+	argv = slices.Concat(argv, parseMariaSettings(d.Settings).options(), options)
+	// Statements in the log can refer to the time zone of the host, which is most likely that of the source.
+	return d.start(ctx, program{argv: argv, env: []string{hostZone()}, networked: networked})
 }
 
 func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
@@ -215,6 +217,7 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 	err = client.session(server.running, func(m *mariaDB) (err error) {
 		if err = d.load(server.running, o.Progress); err == nil {
 			warnings, err = m.keepFence(server.running)
+			warnings = append(warnings, d.Host.warningsFor(server.running, m)...)
 		}
 		return err
 	}, lastStatements()...)

@@ -44,8 +44,18 @@ func (m *mariaDB) Restore(ctx context.Context, r Restore) (done Replayed, err er
 	if err = cmp.Or(err, installed("mariadb", "mariadb-binlog"), empty.checkEmpty(ctx, dumpSettings(base))); err != nil {
 		return done, err
 	}
-	r.Base = base
-	return empty.load(ctx, r, from)
+	merged, err := empty.newAccountFinder(ctx)
+	if err != nil {
+		return done, err
+	}
+	host := dumpHost(base)
+	r.Base = io.TeeReader(base, merged)
+	done, err = empty.load(ctx, r, from)
+	if err != nil {
+		return done, err
+	}
+	done.Warnings = append(merged.warnings(), host.warningsFor(ctx, empty)...)
+	return done, nil
 }
 
 // installed returns an error unless the programs are there.

@@ -50,8 +50,9 @@ type stageNote struct {
 	Timeline  int32  `json:"timeline,omitempty"`   // of the base backup
 	CommitEnd uint64 `json:"commit_end,omitempty"` // the position behind the last commit
 	// MariaDB
-	Dump    bool     `json:"dump,omitempty"`
-	Offsets []uint64 `json:"offsets,omitempty"` // at which each file of the log begins to count
+	Dump    bool      `json:"dump,omitempty"`
+	Offsets []uint64  `json:"offsets,omitempty"` // at which each file of the log begins to count
+	Host    mariaHost `json:"host,omitzero"`     // of the source
 	// Serve
 	Port     string `json:"port,omitempty"`
 	Password string `json:"password,omitempty"`

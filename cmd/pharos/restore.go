@@ -377,7 +377,7 @@ func (a *app) restoredDatabase(result *replication.RestoredDatabase, engine stri
 		if result.Unproven != "" {
 			p.linef("Warning: %s.", safe(result.Unproven))
 		}
-		for _, text := range result.Unmapped {
+		for _, text := range slices.Concat(result.Unmapped, result.Warnings) {
 			p.linef("Warning: %s.", safe(text))
 		}
 		if result.Unlogged {

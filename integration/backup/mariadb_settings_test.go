@@ -97,3 +97,62 @@ func TestMariaDBSettingsChange(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
+
+// summerTime differs from UTC for only half of the year.
+const summerTime = "GMT0BST,M3.5.0/1,M10.5.0"
+
+// createLocalMariaDB starts a server whose host has summerTime, and a file of stopwords.
+func createLocalMariaDB(t *testing.T) *mariadb {
+	t.Helper()
+	m := createMariaDB(t)
+	m.run("sh", "-c", "echo stock >stopwords")
+	m.env = []string{"TZ=" + summerTime}
+	m.restartWith("--ft-stopword-file=" + m.dir + "/stopwords")
+	return m
+}
+
+// TestMariaDBHostOfSourceAtPlace replays a statement that depends on the time zone, on a host with that zone and on another.
+func TestMariaDBHostOfSourceAtPlace(t *testing.T) {
+	tier.System(t)
+	m, target := createLocalMariaDB(t), newMariaDB(t)
+	m.sql(documented(t, "recovery.md", "grant of mariadb-backup") + "; INSERT INTO stock.t (at) VALUES ('2026-07-01 12:00:00')")
+	p := newPreparation(t, db.MariaDB, m.dsn("pharos_backup:change-me"), target.server)
+	m.sql("ALTER TABLE stock.t MODIFY at DATETIME")
+	c := p.choose(m.moment())
+	p.stop()
+	for zone, differs := range map[string]bool{summerTime: false, "UTC": true} {
+		t.Setenv("TZ", zone)
+		target.kill()
+		warnings := strings.Join(p.install(c).Warnings, "\n")
+		if strings.Contains(warnings, "time zone") != differs || !strings.Contains(warnings, m.dir+"/stopwords") {
+			t.Errorf("%s: found the warnings %q, expected the stopwords, and the time zone only if it differs", zone, warnings)
+		}
+		target.start()
+		if got := target.sql("SELECT at FROM stock.t"); (got != "2026-07-01 12:00:00") != differs {
+			t.Errorf("%s: found %s", zone, got)
+		}
+	}
+}
+
+// TestMariaDBWarningsOfDump loads a dump into a new server like its source, and into another one with an account of the dump.
+func TestMariaDBWarningsOfDump(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	m, alike, other := createLocalMariaDB(t), newMariaDB(t), newMariaDB(t)
+	alike.env = m.env
+	alike.restartWith(m.options...)
+	alike.sql("CREATE USER unrelated")
+	other.sql("CREATE USER app, unrelated")
+	m.sql("CREATE USER app IDENTIFIED BY 'secret'")
+	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
+	n.await(func(s status) bool { return !s.CompleteTo.IsZero() })
+	if out, err := n.restore("stock", "--dsn-file", dsnFile(t, alike.dsn("root"))); err != nil || strings.Contains(out, "Warning") {
+		t.Errorf("found %v, expected no warning:\n%s", err, out)
+	}
+	out, err := n.restore("stock", "--dsn-file", dsnFile(t, other.dsn("root")))
+	for _, want := range []string{"'app'@'%'", "+01:00", "ft_stopword_file"} {
+		if err != nil || !strings.Contains(out, want) || strings.Contains(out, "unrelated") {
+			t.Errorf("found %v, expected a warning with %s:\n%s", err, want, out)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -22,6 +23,7 @@ type mariadb struct {
 	id      int      // server-id
 	port    uint16   // 0 for only a Unix socket
 	options []string // besides the usual ones
+	env     []string // further variables of the server
 }
 
 var mariadbs atomic.Int64
@@ -55,7 +57,7 @@ func (m *mariadb) start() {
 	m.launch(func() error {
 		_, err := m.try("SELECT 1")
 		return err
-	}, "/usr/sbin/mariadbd", append(usual, m.options...)...)
+	}, "/usr/bin/env", slices.Concat(m.env, []string{"/usr/sbin/mariadbd"}, usual, m.options)...)
 }
 
 func (m *mariadb) rotate() { m.sql("FLUSH BINARY LOGS") }
