@@ -190,4 +190,10 @@ func TestRebuildKeepsLinkedLog(t *testing.T) {
 	if out, err := kept.CombinedOutput(); err != nil || !strings.Contains(string(out), `"42"`) {
 		t.Errorf("found %v, expected the lost row in the kept data:\n%s", err, out)
 	}
+
+	t.Log("data that an operator has moved aside keeps its log")
+	p.run("city-a", p.programs+"pg_ctl", "-D", "city-a", "-m", "fast", "stop")
+	p.run("city-a", "sh", "-c", "mv city-a saved && cksum saved/pg_wal/0* >sums")
+	p.rebuild("city-a", "10.1.0.3:5432")
+	p.run("city-a", "sh", "-c", "cksum saved/pg_wal/0* | diff sums -")
 }
