@@ -59,6 +59,7 @@ func (f *accountFinder) endLine() {
 		for beginning, name := range f.names {
 			if bytes.HasPrefix(f.line, []byte(beginning)) {
 				f.found = append(f.found, name)
+				delete(f.names, beginning) // a hostile dump can repeat a row without end
 			}
 		}
 	}

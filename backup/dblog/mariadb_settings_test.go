@@ -25,6 +25,15 @@ ft_stopword_file=/etc/shadow ft_stopword_file=ibdata1 ft_stopword_file= old_mode
 	}
 }
 
+func TestAccountsOfAHostileDump(t *testing.T) {
+	const row = "(_binary'%',_binary'app',"
+	f := &accountFinder{names: map[string]string{row: "app"}}
+	must(f.Write([]byte(accountsOfDump + "\n" + strings.Repeat(row+"\n", 3))))
+	if len(f.found) != 1 {
+		t.Errorf("found %q, expected the account once", f.found)
+	}
+}
+
 func TestSettingsThatAHostLacks(t *testing.T) {
 	dir := must(filepath.EvalSymlinks(t.TempDir()))
 	for options, want := range map[string]int{
