@@ -97,5 +97,10 @@ func (h mariaHost) warningsFor(ctx context.Context, server *mariaDB) (warnings [
 	return warnings
 }
 
-// hostZone returns the variable that gives a program the time zone of this host.
-func hostZone() string { return "TZ=" + cmp.Or(os.Getenv("TZ"), ":/etc/localtime") }
+// zone returns the variable that gives a program the most likely time zone of the source.
+func (h mariaHost) zone() string {
+	if h.Offsets == "+00:00 and +00:00" { // the only offsets that tell the zone
+		return "TZ=UTC"
+	}
+	return "TZ=" + cmp.Or(os.Getenv("TZ"), ":/etc/localtime")
+}

@@ -190,8 +190,8 @@ func (d *staged) startMariaDB(ctx context.Context, account string, networked boo
 		"--innodb-buffer-pool-size=256M",
 	}
 	argv = slices.Concat(argv, parseMariaSettings(d.Settings).options(), options)
-	// Statements in the log can refer to the time zone of the host, which is most likely that of the source.
-	return d.start(ctx, program{argv: argv, env: []string{hostZone()}, networked: networked})
+	// Statements in the log can refer to the time zone of the source's host.
+	return d.start(ctx, program{argv: argv, env: []string{d.Host.zone()}, networked: networked})
 }
 
 func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {

@@ -134,6 +134,26 @@ func TestMariaDBHostOfSourceAtPlace(t *testing.T) {
 	}
 }
 
+// TestMariaDBSourceInUTC replays the log of a source in UTC on a host with another zone.
+func TestMariaDBSourceInUTC(t *testing.T) {
+	tier.System(t)
+	t.Setenv("TZ", summerTime)
+	m, target := createMariaDB(t), newMariaDB(t)
+	m.env = []string{"TZ=UTC"}
+	m.restartWith()
+	m.sql("INSERT INTO stock.t (at) VALUES ('2026-07-01 12:00:00')")
+	p := newPreparation(t, db.MariaDB, m.dsn("pharos_backup:change-me"), target.server)
+	m.sql("ALTER TABLE stock.t MODIFY at DATETIME")
+	c := p.choose(m.moment())
+	p.stop()
+	target.kill()
+	warnings := strings.Join(p.install(c).Warnings, "\n")
+	target.start()
+	if got := target.sql("SELECT at FROM stock.t"); got != "2026-07-01 12:00:00" || strings.Contains(warnings, "time zone") {
+		t.Errorf("found %s and the warnings %q, expected 12:00, and none of the time zone", got, warnings)
+	}
+}
+
 // TestMariaDBWarningsOfDump loads a dump into a new server like its source, and into another one with an account of the dump.
 func TestMariaDBWarningsOfDump(t *testing.T) {
 	tier.System(t)
