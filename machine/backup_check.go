@@ -64,6 +64,7 @@ type Limits struct {
 	NoAgent       bool              // it runs without a guest agent
 	WithoutBitmap []string          // devices that are not in the format qcow2
 	Shared        []SharedDisk      // they stop each backup
+	LiveOnly      []string          // see Machine.LiveOnly
 	UnknownSkips  []string          // names in skip_disks that are no disk
 	Checkpoints   map[string]string // the series of each checkpoint of Pharos, by its name
 	Snapshots     int32             // internal ones, to which libvirt can't revert while there is a checkpoint
@@ -85,6 +86,10 @@ func (m Machine) BackupLimits(skip []string) (l Limits, err error) {
 		return l, err
 	}
 	l.Shared, err = m.sharedDisks(storedDisks(live, skip))
+	if err != nil {
+		return l, err
+	}
+	l.LiveOnly, err = m.LiveOnly(skip)
 	if err != nil {
 		return l, err
 	}

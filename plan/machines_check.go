@@ -60,6 +60,8 @@ func (m *machines) sourceObstacle(ctx context.Context, s *Restore, h hosts, all 
 		return words.NewObstacle("it is transient, so a shutdown would remove it", "run virsh define on "+now.Node), true
 	case now.Saved:
 		return words.NewObstacle(savedText(now), "run virsh start or virsh restore there, so that its guest can shut down"), true
+	case len(now.LiveOnly) > 0: // the last recovery point is made after the shutdown
+		return words.NewObstacle(liveOnlyText(now), machine.LiveOnlyRemedy), true
 	case now.State != machine.Running && now.State != machine.ShutOff:
 		return words.NewObstacle(fmt.Sprintf("it is %s on %s, so it can't shut down", now.State, now.Node), "resume it or end it with virsh"), true
 	}
@@ -68,6 +70,10 @@ func (m *machines) sourceObstacle(ctx context.Context, s *Restore, h hosts, all 
 
 func savedText(s fencer.Status) string {
 	return "its memory is saved on " + s.Node + ", and can have writes that its disks lack"
+}
+
+func liveOnlyText(s fencer.Status) string {
+	return fmt.Sprintf("a shutdown on %s would remove %s, which its definition lacks", s.Node, words.And(s.LiveOnly))
 }
 
 // shortages returns the obstacles of machines that fit their hypervisor alone, but not together.

@@ -193,16 +193,21 @@ func (m *machines) checkStopped(ctx context.Context) Condition {
 		s := &all[slices.Index(m.run.restoredNames(), name)]
 		h := m.hosts(s, status, reports)
 		needed := slices.ContainsFunc(list, func(o *Restore) bool { return m.startsAfter(o, s) && slices.Contains(running, o.Dataset) })
-		if now := h.current(); s.Guest.Host == "" && now.State == machine.Running {
+		now := h.current()
+		if s.Guest.Host == "" && now.State == machine.Running {
 			s.Guest.Host = now.Node
 		}
-		if overdue {
+		switch {
+		case overdue:
 			s.Guest.Fence = fencer.Pause
-		} else if s.Guest.Fence == "" && !needed {
+		case s.Guest.Fence != "":
+		case len(now.LiveOnly) > 0 && m.run.Planned(): // since the step check
+			reasons = append(reasons, words.Plain(liveOnlyText(now)).Of(s.Dataset))
+		case !needed:
 			s.Guest.Fence = fencer.Shutdown
 		}
 		reason := h.pending(m.run.ID, s.Guest.Fence)
-		if now := h.current(); now.Saved && m.run.Planned() { // since the step check
+		if now.Saved && m.run.Planned() { // since the step check
 			reason = words.Plain(s.Dataset + ": " + savedText(now))
 		}
 		if lost := h.missing(s); lost != "" && m.run.Planned() { // its last recovery point can't be made

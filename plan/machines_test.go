@@ -203,6 +203,24 @@ func TestMachinesAreRolledBack(t *testing.T) {
 	w.expectEvents(t, shutdowns("edge-a")[:2], []string{"app is running on edge-a", "web is running on edge-a"})
 }
 
+// TestDeviceAttachedAfterTheCheck leaves the machine running in a planned run. A failover does not wait for it.
+func TestDeviceAttachedAfterTheCheck(t *testing.T) {
+	var planned, failover Run
+	var events []string
+	w := simulate(t, schedule{engine: database.MariaDB}, withMachines, func(ctx context.Context, w *world) {
+		planned = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.Step == StepFence })
+		w.locked(func() { w.guest("cache", "edge-a").LiveOnly = []string{"vdb"} })
+		planned = w.followUntil(ctx, planned, func(r Run) bool { return r.State.Final() })
+		w.locked(func() { events = w.guestEvents() })
+		failover = w.restore(ctx, Request{Kind: Failover})
+	})
+	w.expect(t, recordTexts(planned), "rolled back: ", "cache: a shutdown on edge-a would remove vdb")
+	if slices.Contains(events, "cache is shut off on edge-a") {
+		t.Errorf("found %q, expected that cache keeps running", events)
+	}
+	w.expect(t, recordTexts(failover), "done: ", "cache is shut off on edge-a")
+}
+
 func TestFailoverPausesMachines(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.MariaDB}, withMachines, func(ctx context.Context, w *world) {

@@ -72,6 +72,41 @@ func TestSoakSavedMachine(t *testing.T) {
 	}
 }
 
+// TestSoakLiveOnlyDevices attaches devices without --config. The last recovery point of a planned run would lack them.
+func TestSoakLiveOnlyDevices(t *testing.T) {
+	tier.Soak(t, 2*time.Minute)
+	s := newTwoSites(t, "5m", "web-1")
+	hv, small := s.city.hv, hypervisor.Disk{Size: smallDisk, Format: "raw"}
+	const mac, ready = "52:54:00:00:00:99", "No obstacles"
+	refusedUntilDefined := func(device string, attach ...string) {
+		t.Helper()
+		hv.Virsh(attach...)
+		s.city.expect(0, "doctor machines", "a shutdown would remove "+device)
+		s.remote.await("switchover shop --dry-run", "a shutdown on hv-a1 would remove "+device)
+		hv.Virsh(append(attach, "--config")...)
+		s.remote.await("switchover shop --dry-run", ready)
+	}
+	s.remote.await("switchover shop --dry-run", ready)
+	refusedUntilDefined("vdb", "attach-disk", "web-1", hv.NewDisk("added", small), "vdb")
+	refusedUntilDefined(mac, "attach-interface", "web-1", "bridge", s.network.Bridge, "--model", "virtio", "--mac", mac)
+
+	t.Log("the definition has another image for a disk")
+	used := hv.NewDisk("used", small)
+	hv.Virsh("attach-disk", "web-1", hv.NewDisk("stale", small), "vdc", "--config")
+	hv.Virsh("attach-disk", "web-1", used, "vdc")
+	s.remote.await("switchover shop --dry-run", "would remove vdc")
+	s.remote.expect(1, "switchover shop --reason test", "would remove vdc")
+	hv.Virsh("detach-disk", "web-1", "vdc", "--config")
+	hv.Virsh("attach-disk", "web-1", used, "vdc", "--config")
+
+	t.Log("an external snapshot changes both definitions, and a disk for the next start loses nothing")
+	hv.Machine("web-1").Exec("until test -e /dev/vdc; do sleep 0.1; done; echo written | dd of=/dev/vdc conv=fsync")
+	hv.Virsh("snapshot-create-as", "web-1", "s", "--disk-only", "--no-metadata")
+	hv.Virsh("attach-disk", "web-1", hv.NewDisk("next", small), "vdd", "--config")
+	s.move("switchover")
+	must(t, contains(s.remote.hv.Machine("web-1").Exec("head -qn 1 /dev/vd[b-d] | tr -d '\\0'"), "written"))
+}
+
 // TestSoakFirmwareObstacle has a build of UEFI that the target can neither use nor replace. No request of a customer may fail.
 func TestSoakFirmwareObstacle(t *testing.T) {
 	tier.Soak(t, 3*time.Minute)

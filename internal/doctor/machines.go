@@ -80,6 +80,9 @@ func (d *doctor) machine(h *machine.Hypervisor, ds replication.Dataset) []Findin
 	warn(limits.Snapshots > 0 && !ds.Machine().NoCheckpoints,
 		"it has internal snapshots: after a backup, virsh snapshot-revert fails and leaves the machine off",
 		fmt.Sprintf("set datasets.%s.checkpoints: false, or remove the checkpoints before you revert: see docs/machines.md", ds.Name))
+	warn(len(limits.LiveOnly) > 0,
+		fmt.Sprintf("a shutdown would remove %s, which its definition lacks. That stops a planned run, and recovery points lack such network interfaces",
+			words.And(limits.LiveOnly)), machine.LiveOnlyRemedy)
 	warn(len(limits.UnknownSkips) > 0, fmt.Sprintf("skip_disks has %s, but the machine has no such disk", words.And(limits.UnknownSkips)),
 		"use the targets in 'virsh domblklist "+name+"'")
 	for _, checkpoint := range slices.Sorted(maps.Keys(limits.Checkpoints)) {

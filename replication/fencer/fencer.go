@@ -147,11 +147,11 @@ func (f *Fencer) work(ctx context.Context, dataset string, g *guest, wake <-chan
 func (f *Fencer) publish(dataset string, s Status) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.status[dataset] != s {
+	if !reflect.DeepEqual(f.status[dataset], s) {
 		defer f.changed()
 	}
 	f.status[dataset] = s
-	if s == (Status{}) {
+	if s.Dataset == "" {
 		delete(f.status, dataset)
 	}
 }

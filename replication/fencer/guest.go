@@ -44,6 +44,7 @@ type found struct {
 	persistent bool
 	autostart  bool
 	saved      bool
+	liveOnly   []string
 	namesake   bool // see Status
 }
 
@@ -92,6 +93,7 @@ func (g *guest) change(ctx context.Context, h *machine.Hypervisor, s *Status) er
 		}
 	}
 	s.State, s.Transient, s.Saved = m.state, !m.persistent, m.saved
+	s.LiveOnly = m.liveOnly
 	// A pause of another program, such as that of a migration, can end at any time.
 	pausedHere := m.Instance() == g.journal.Fence.Paused
 	keptPaused := g.order.Do == Pause || s.Replaced.Run != ""
@@ -130,11 +132,14 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	if !g.belongs(m.origin) {
 		return found{state: Absent, namesake: m.Instance() > 0 && m.origin == machine.Origin{}}, nil
 	}
-	var errs [4]error
+	var errs [5]error
 	m.state, errs[0] = m.State()
 	m.persistent, errs[1] = m.Persistent()
 	m.autostart, errs[2] = m.Autostart()
 	m.saved, errs[3] = m.Saved()
+	if m.state == machine.Running {
+		m.liveOnly, errs[4] = m.LiveOnly(g.dataset.Machine().SkipDisks)
+	}
 	if m.state == machine.Paused && m.StartedForBackup() {
 		m.state = machine.ShutOff
 	}

@@ -45,8 +45,9 @@ type Status struct {
 	Namesake bool `json:"namesake,omitempty"`
 	// Transient reports that the machine disappears when it shuts down.
 	Transient bool `json:"transient,omitempty"`
-	// Saved is that of machine.Machine.
-	Saved bool `json:"saved,omitzero"`
+	// Saved and LiveOnly are those of machine.Machine.
+	Saved    bool     `json:"saved,omitzero"`
+	LiveOnly []string `json:"live_only,omitempty"`
 	// Replaced is the run that has restored the machine elsewhere; zero if this is the current machine.
 	Replaced Home `json:"replaced,omitzero"`
 	// Intruded is the time at which the replaced machine was found running; zero while it is shut off.
