@@ -132,7 +132,26 @@ func (v *view) lostSites() []Problem {
 		p.caveat = fmt.Sprintf("Readmit %s reachable and repaired.", words.Plural(len(lost), "it once it is", "them once they are"))
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("Do so once %s reachable and repaired.", words.Plural(len(lost), "it is", "they are")))
 	}
+	v.warnOfRoutes(&p)
 	return []Problem{p}
+}
+
+// warnOfRoutes ends the advice with the nodes at the sites of a problem that may still get clients
+// of a shared VIP.
+func (v *view) warnOfRoutes(p *Problem) {
+	if !v.HasQuorum { // this node may be the one that is cut off
+		return
+	}
+	var nodes []policy.NodeID
+	for _, m := range v.Members {
+		if m.MayShareVIP && slices.Contains(p.sites, m.Site) {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	if len(nodes) > 0 {
+		p.routes = fmt.Sprintf("%s may still announce shared VIPs: if clients fail, check the routers.", words.And(nodes))
+		p.Advice = addSentence(p.Advice, p.routes)
+	}
 }
 
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
@@ -171,6 +190,7 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 			const atRisk = "Quorum at risk: if one more site fails, automatic failover stops."
 			p.Advice, p.caveat = addSentence(p.Advice, atRisk), addSentence(p.caveat, atRisk)
 		}
+		v.warnOfRoutes(&p)
 		p.Provisional = p.Site != "" && p.Stage < 2
 		// While an endpoint or a node of a site works, the faults of its databases and stores have other causes.
 		if p.Site != "" && (s.State == SiteDown || s.State == Unreachable && (is || s.Up == 0)) {

@@ -36,3 +36,23 @@ func TestMissingRouteIsNoLossOfTheSite(t *testing.T) {
 		}
 	}
 }
+
+// A node that is only cut off keeps its routes, also after its site is declared lost.
+func TestUnreachableNodeMayKeepItsRoutes(t *testing.T) {
+	const want = "edge-a may still announce shared VIPs"
+	for _, c := range []struct{ shares, lost bool }{{true, false}, {true, true}, {false, false}} {
+		st := threeSites(1)
+		cutOff(&st, "city-a")
+		st.Members[0].MayShareVIP = c.shares
+		if c.lost {
+			st.Sites[0].Lost, st.Sites[0].LostBy = true, policy.OrderOrigin{Given: noon}
+		}
+		var lines []string
+		for _, card := range New(st, nil).Cards {
+			lines = append(lines, card.Lines...)
+		}
+		if found := strings.Count(strings.Join(lines, " "), want) == 1; found != c.shares {
+			t.Errorf("%+v: found %q", c, lines)
+		}
+	}
+}

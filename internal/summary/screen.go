@@ -103,8 +103,9 @@ func (s *screen) card(p Problem) Card {
 	case len(p.Items) > 0:
 		reason = addSentence(reason, itemsText(p.Items))
 	}
-	effect, advice := cmp.Or(p.effectText(), s.dataAtRisk(p, covered)), cmp.Or(p.caveat, p.Advice)
-	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{effect, true}, sentence{advice, p.Site == ""})
+	effect := cmp.Or(p.effectText(), s.dataAtRisk(p, covered))
+	advice := cmp.Or(p.caveat, strings.TrimSpace(strings.TrimSuffix(p.Advice, p.routes)))
+	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{effect, true}, sentence{advice, p.Site == ""}, sentence{p.routes, true})
 	return c
 }
 

@@ -130,6 +130,9 @@ func (s *State) previewNodeDrain(after *State, o policy.Order, p *policy.Preview
 		return nil
 	}
 	n := s.ix.nodeOf[id]
+	if s.routesUnknown(n) { // see keptRouteWarnings
+		return nil
+	}
 	for _, a := range s.ix.cfg.VIPs {
 		if !s.announcedAt(a, s.ix.nodes[n].site) || s.vipOn(a, n).Withdrawn != "" {
 			continue

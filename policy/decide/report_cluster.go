@@ -24,6 +24,7 @@ func (s *State) members(now time.Time) []policy.MemberStatus {
 			Isolated: v.Isolated, WaitingForPeers: v.WaitingForPeers, WaitEnded: v.WaitEnded, MakesMoves: v.MakesMoves && p.reachable, Revision: v.Revision,
 			SameAnswers: v.Digest == [8]byte(s.rev.Digest[:8]),
 			SameConfig:  sameDigest(v.Config, s.ix.cfg.Digest), SameZones: sameDigest(v.Zones, s.zonesDigest),
+			MayShareVIP: s.mayShareVIP(n),
 		}
 		if p.reachable && !m.SameAnswers {
 			m.DiffersSince = p.differsSince

@@ -141,10 +141,44 @@ func (s *State) longestTTL(svc int) time.Duration {
 	return longest
 }
 
-// routeWarnings describes the routes that an order withdraws.
+// routesUnknown reports whether node n is an announcer that is unreachable without a clean stop. It
+// may be dead, or only cut off from the other nodes, with its BGP sessions up.
+func (s *State) routesUnknown(n int) bool {
+	p := &s.peers[n]
+	return n != s.ix.self && s.ix.nodes[n].Announces && !p.reachable && !p.vote.Stopping
+}
+
+// mayShareVIP reports whether the routes of node n are unknown, and a reachable node announces one
+// of its VIPs. No change of the answers keeps clients away from node n then.
+func (s *State) mayShareVIP(n int) bool {
+	return s.routesUnknown(n) && slices.ContainsFunc(s.ix.cfg.VIPs, func(a netip.Addr) bool {
+		return s.announcedAt(a, s.ix.nodes[n].site) && len(s.announcing(a)) > 0
+	})
+}
+
+// keptRouteWarnings names the unreachable nodes whose routes an order would withdraw.
+func (s *State) keptRouteWarnings(after *State) (list []string) {
+	for n, node := range s.ix.nodes {
+		withdraws := func(a netip.Addr) bool {
+			return s.announcedAt(a, node.site) && s.vipOn(a, n).Withdrawn == "" && after.vipOn(a, n).Withdrawn != ""
+		}
+		if s.routesUnknown(n) && slices.ContainsFunc(s.ix.cfg.VIPs, withdraws) {
+			list = append(list, fmt.Sprintf("%s is unreachable, and may keep its routes: "+
+				"if it still runs, give the order there too, or shut down its BGP sessions on the routers", node.ID))
+		}
+	}
+	return list
+}
+
+// routeWarnings describes the routes that an order withdraws, or can't withdraw.
 func (s *State) routeWarnings(after *State) []string {
 	var list []string
 	for site := range s.ix.sites {
+		announcers := s.ix.announcers[site]
+		obeys := func(n int) bool { return !s.routesUnknown(n) }
+		if len(announcers) > 0 && !slices.ContainsFunc(announcers, obeys) {
+			continue
+		}
 		for _, a := range s.ix.cfg.VIPs {
 			if !s.announcedAt(a, site) {
 				continue
@@ -158,7 +192,7 @@ func (s *State) routeWarnings(after *State) []string {
 			}
 		}
 	}
-	return list
+	return append(list, s.keptRouteWarnings(after)...)
 }
 
 // LocalCheck is the health of a VIP by a check that this node makes on its own host. It sets the
