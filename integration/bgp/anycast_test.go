@@ -70,3 +70,24 @@ func TestAnycastNameServer(t *testing.T) {
 	order(a, "drain", "node/edge-a1")
 	n.routed(core, vip, "10.2.0.5")
 }
+
+// TestHostWithoutTheNodesAddress starts a node on a host with another address, as the clone of a
+// machine does. The router accepts that address, but no order reaches the node.
+func TestHostWithoutTheNodesAddress(t *testing.T) {
+	tier.System(t)
+	n := newNetwork(t)
+	core := n.bird()
+	a, _ := startNodes(t, n, nodeConfig)
+	n.routed(core, vip, "10.1.0.5", "10.2.0.5")
+
+	a.node.Stop(stopTime)
+	n.ip(a.Host, "address del 10.1.0.5/24 dev", device("a"))
+	n.ip(a.Host, "address add 10.1.0.6/24 dev", device("a"))
+	a.node.Launch()
+	n.routed(core, "203.0.113.40", "10.1.0.6") // a VIP without another route stays reachable
+	n.routed(core, vip, "10.2.0.5")
+	n.shows("does not have the node's address 10.1.0.5", func() (string, error) { return a.node.Run("alarm", "list", "-o", "json") })
+
+	n.ip(a.Host, "address add 10.1.0.5/24 dev", device("a"))
+	n.routed(core, vip, "10.1.0.6", "10.2.0.5")
+}

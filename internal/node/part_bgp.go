@@ -34,6 +34,7 @@ type announcer struct {
 	speaker *bgp.Speaker
 	prober  *probe.Prober
 	changed chan struct{} // wakes run
+	listen  netip.Addr    // at which the other nodes reach this host; invalid without other nodes
 
 	mu       sync.Mutex
 	vips     []policy.VIP             // of the newest revision
@@ -68,6 +69,9 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 	a := &announcer{
 		speaker: bgp.New(speaker, log, b.reg), changed: make(chan struct{}, 1),
 		answered: map[netip.Addr]time.Time{}, checks: map[policy.TargetID]*localCheck{}, reasons: map[netip.Addr]string{},
+	}
+	if b.settings.Gossips() {
+		a.listen = b.settings.Node.Listen
 	}
 	a.prober = probe.New(n.probeConfig(), a.count, log, nil)
 	a.useChecks(b.settings.BGP.VIPs)
@@ -250,7 +254,23 @@ func (a *announcer) run(ctx context.Context) error {
 	defer stop()
 	others.Go(func() { _ = a.prober.Run(checking) }) // it fails only if it runs twice
 	others.Go(func() { a.setRoutes(checking) })
+	others.Go(func() { a.watchListen(checking) })
 	return a.speaker.Run(ctx)
+}
+
+// lacksListen reports whether the host lacks the address of the node, as the clone of a machine does.
+func (a *announcer) lacksListen() bool { return a.listen.IsValid() && !onHost(a.listen) }
+
+// watchListen wakes setRoutes while the host lacks the address of the node, and once after that.
+func (a *announcer) watchListen(ctx context.Context) {
+	lacked := true                           // setRoutes may have started without the address
+	_ = every(ctx, addressInterval, func() { // it never fails
+		lacks := a.lacksListen()
+		if lacks || lacked {
+			signal(a.changed)
+		}
+		lacked = lacks
+	})
 }
 
 // setRoutes gives the speaker all routes whenever a route may have changed.
@@ -273,7 +293,7 @@ func (a *announcer) decide(now time.Time) time.Time {
 	for _, c := range a.checks {
 		checks[c.vip] = append(checks[c.vip], &c.LocalCheck)
 	}
-	next := now.Add(time.Minute)
+	next, lacksListen := now.Add(time.Minute), a.lacksListen()
 	routes := make([]bgp.Route, len(a.vips))
 	for i, v := range a.vips {
 		if until := a.answered[v.Address]; until.After(now) {
@@ -281,6 +301,9 @@ func (a *announcer) decide(now time.Time) time.Time {
 			if until.Before(next) {
 				next = until
 			}
+		}
+		if lacksListen { // no order reaches this node, and the others do not know of its routes
+			v.LowPreference = "this host does not have the node's address " + a.listen.String()
 		}
 		routes[i].VIP = v.Address
 		routes[i].State, a.reasons[v.Address] = decide.Route(v, checks[v.Address])
