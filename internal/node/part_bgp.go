@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
@@ -34,7 +35,9 @@ type announcer struct {
 	speaker *bgp.Speaker
 	prober  *probe.Prober
 	changed chan struct{} // wakes run
-	listen  netip.Addr    // at which the other nodes reach this host; invalid without other nodes
+
+	listen      netip.Addr  // of this host, for the other nodes; invalid without other nodes
+	lacksListen atomic.Bool // see checkListen
 
 	mu       sync.Mutex
 	vips     []policy.VIP             // of the newest revision
@@ -252,25 +255,21 @@ func (a *announcer) run(ctx context.Context) error {
 	defer others.Wait()
 	checking, stop := context.WithCancel(ctx)
 	defer stop()
+
+	a.checkListen() // before the first route
+
 	others.Go(func() { _ = a.prober.Run(checking) }) // it fails only if it runs twice
 	others.Go(func() { a.setRoutes(checking) })
-	others.Go(func() { a.watchListen(checking) })
+	others.Go(func() { _ = every(checking, addressInterval, a.checkListen) }) // it never fails
 	return a.speaker.Run(ctx)
 }
 
-// lacksListen reports whether the host lacks the address of the node, as the clone of a machine does.
-func (a *announcer) lacksListen() bool { return a.listen.IsValid() && !onHost(a.listen) }
-
-// watchListen wakes setRoutes while the host lacks the address of the node, and once after that.
-func (a *announcer) watchListen(ctx context.Context) {
-	lacked := true                           // setRoutes may have started without the address
-	_ = every(ctx, addressInterval, func() { // it never fails
-		lacks := a.lacksListen()
-		if lacks || lacked {
-			signal(a.changed)
-		}
-		lacked = lacks
-	})
+// checkListen notes whether the host lacks the address of the node, as the clone of a machine does.
+func (a *announcer) checkListen() {
+	lacks := a.listen.IsValid() && !onHost(a.listen)
+	if a.lacksListen.Swap(lacks) != lacks {
+		signal(a.changed)
+	}
 }
 
 // setRoutes gives the speaker all routes whenever a route may have changed.
@@ -293,7 +292,7 @@ func (a *announcer) decide(now time.Time) time.Time {
 	for _, c := range a.checks {
 		checks[c.vip] = append(checks[c.vip], &c.LocalCheck)
 	}
-	next, lacksListen := now.Add(time.Minute), a.lacksListen()
+	next := now.Add(time.Minute)
 	routes := make([]bgp.Route, len(a.vips))
 	for i, v := range a.vips {
 		if until := a.answered[v.Address]; until.After(now) {
@@ -302,7 +301,7 @@ func (a *announcer) decide(now time.Time) time.Time {
 				next = until
 			}
 		}
-		if lacksListen { // no order reaches this node, and the others do not know of its routes
+		if a.lacksListen.Load() { // no order reaches this node, and the others do not know of its routes
 			v.LowPreference = "this host does not have the node's address " + a.listen.String()
 		}
 		routes[i].VIP = v.Address
