@@ -136,24 +136,6 @@ func (v *view) lostSites() []Problem {
 	return []Problem{p}
 }
 
-// warnOfRoutes ends the advice with the nodes at the sites of a problem that may still get clients
-// of a shared VIP.
-func (v *view) warnOfRoutes(p *Problem) {
-	if !v.HasQuorum { // this node may be the one that is cut off
-		return
-	}
-	var nodes []policy.NodeID
-	for _, m := range v.Members {
-		if m.MayShareVIP && slices.Contains(p.sites, m.Site) {
-			nodes = append(nodes, m.Node)
-		}
-	}
-	if len(nodes) > 0 {
-		p.routes = fmt.Sprintf("%s may still announce shared VIPs: if clients fail, check the routers.", words.And(nodes))
-		p.Advice = addSentence(p.Advice, p.routes)
-	}
-}
-
 func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []NodeReport) []Problem {
 	var list []Problem
 	for _, s := range v.sites {

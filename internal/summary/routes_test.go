@@ -56,3 +56,22 @@ func TestUnreachableNodeMayKeepItsRoutes(t *testing.T) {
 		}
 	}
 }
+
+// The warning needs no problem of a site. Without quorum it blames no node: this one may be cut off.
+func TestKeptRoutesWithoutAProblemOfTheSite(t *testing.T) {
+	sibling := threeSites(1)
+	sibling.Members = append(sibling.Members, policy.MemberStatus{Node: "edge-a2", Site: "city-a", MayShareVIP: true})
+	alone := threeSites(1)
+	cutOff(&alone, "city-a")
+	cutOff(&alone, "city-b")
+	alone.HasQuorum, alone.Members[0].MayShareVIP = false, true
+	for want, st := range map[string]policy.Status{
+		"edge-a2 may still announce shared VIPs":          sibling,
+		"Nodes that are cut off, perhaps this one, may": alone,
+	} {
+		s := New(st, nil)
+		if first := s.Cards[0]; first.Level != policy.Warning || !strings.Contains(strings.Join(first.Lines, " "), want) {
+			t.Errorf("found %+v, expected a warning with %q", s.Cards, want)
+		}
+	}
+}

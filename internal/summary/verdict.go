@@ -62,7 +62,9 @@ func (v *view) verdict(s Summary) Verdict {
 		out.Text, out.Command = addSentence(out.Text, failback.Advice), failback.Command
 		out.next = failback.Next()
 	}
-	if len(s.Problems) > 0 {
+	routes := v.otherRoutesWarning(s.Problems)
+	out.Text = addSentence(out.Text, routes)
+	if len(s.Problems) > 0 || routes != "" {
 		out.Level = policy.Warning
 	}
 	return out
