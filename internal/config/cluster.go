@@ -48,9 +48,17 @@ func (r *settingsReader) warnCluster(root *yamlNode) {
 		r.warnf(root.get("nodes"), "cluster.keys_file is missing: the nodes can't communicate and see each other as unreachable (create the file with 'pharos cluster gossip-key new')")
 		return
 	}
+	owners := map[string]policy.NodeID{} // by public key
 	for _, m := range r.s.Nodes {
-		if len(m.PublicKey) == 0 {
-			r.warnf(root.get("nodes").get(string(m.Name)), "has no public_key: the other nodes reject its messages (run 'pharos cluster key show' on the node)")
+		v := root.get("nodes").get(string(m.Name))
+		switch owner, taken := owners[string(m.PublicKey)]; {
+		case len(m.PublicKey) == 0:
+			r.warnf(v, "has no public_key: the other nodes reject its messages (run 'pharos cluster key show' on the node)")
+		case taken: // as on hosts from a template; an error would keep such a cluster from starting
+			r.warnf(v.get("public_key"), "is also the key of the node %s, so each can sign as the other: "+
+				"stop one, move its node.key away, and run 'pharos cluster key new' there", owner)
+		default:
+			owners[string(m.PublicKey)] = m.Name
 		}
 	}
 }
