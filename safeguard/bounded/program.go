@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -31,8 +32,8 @@ const (
 	linger = 100 * time.Millisecond
 )
 
-// Program is a program to run: without a shell, in the root folder, in a process
-// group of its own.
+// Program is a program to run: without a shell, in the root folder, in a session
+// and a process group of its own.
 type Program struct {
 	Argv  []string // its path and arguments
 	Env   []string // all of its environment besides PATH, as NAME=value
@@ -47,9 +48,10 @@ type StartError struct{ Err error }
 func (e *StartError) Error() string { return "can't be run: " + e.Err.Error() }
 func (e *StartError) Unwrap() error { return e.Err }
 
-// Run runs the program until it exits or ctx ends, and then kills the rest of its process group. It
-// returns stdout and stderr on a single line without control characters; long output is shortened
-// in the middle. The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
+// Run runs the program until it exits or ctx ends, and then kills the rest of its process group, and
+// after the end of ctx that of its session. It returns stdout and stderr on a single line without
+// control characters; long output is shortened in the middle.
+// The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
 // or its supervise.StallError if that killed the program, an *exec.ExitError, or an error of input or
 // output. New output and activity count as progress of ctx: see ReportActivity.
 func (p Program) Run(ctx context.Context) (output string, err error) {
@@ -85,7 +87,7 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 		Dir:         "/",
 		Stdout:      stdout,
 		Stderr:      stderr,
-		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 		WaitDelay:   linger,
 	}
 	if p.Input != nil {
@@ -107,6 +109,9 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 	stop()
 	_ = unix.Kill(-group, unix.SIGKILL)
+	if ctx.Err() != nil {
+		killSession(group)
+	}
 	err := cmd.Wait()
 	switch {
 	case ctx.Err() != nil:
@@ -115,6 +120,24 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 		err = nil
 	}
 	return err
+}
+
+// killSession kills all process groups of a session. timeout(1), for example, starts a group of its
+// own. A daemon has left the session, and goes on.
+func killSession(session int) {
+	entries, _ := os.ReadDir("/proc") // without it, only the program's own group is killed
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		if its, err := unix.Getsid(pid); err != nil || its != session {
+			continue
+		}
+		if group, err := unix.Getpgid(pid); err == nil {
+			_ = unix.Kill(-group, unix.SIGKILL)
+		}
+	}
 }
 
 // excerpt keeps the beginning and the end of the output.

@@ -87,6 +87,19 @@ func TestProgramIsKilled(t *testing.T) {
 	wantDead(t, pids, 2)
 }
 
+// timeout(1) starts a process group of its own, and scripts often use it.
+func TestProgramIsKilledWithItsOtherGroups(t *testing.T) {
+	pids := filepath.Join(t.TempDir(), "pids")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	p := shell(fmt.Sprintf("timeout 100 sh -c 'echo $$ >%s; echo starts; exec sleep 100' | cat", pids))
+	p.Printed = func(string) { cancel() }
+	if _, err := p.Run(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want that it was cancelled", err)
+	}
+	wantDead(t, pids, 1)
+}
+
 // What a program leaves in its group dies with it.
 func TestProgramLeavesNothing(t *testing.T) {
 	pids := filepath.Join(t.TempDir(), "pids")
