@@ -137,6 +137,7 @@ const (
 	AlarmNotificationsFailing AlarmCode = "notifications-failing"
 	AlarmChecksNotRunning     AlarmCode = "checks-not-running"
 	AlarmCheckFilesStale      AlarmCode = "checks-files-stale"
+	AlarmChecksFlapping       AlarmCode = "checks-flapping"
 
 	AlarmHostUnresolved     AlarmCode = "host-unresolved"
 	AlarmHostAddressIgnored AlarmCode = "host-address-ignored"

@@ -184,7 +184,12 @@ func (c *check) attempt(n int) {
 		c.broken = true // it ended before its time
 	}
 	exhausted := c.running == 0 && (c.made == c.t.Attempts || c.steps >= c.t.Attempts)
+	// If a fault of this host has prevented the first attempt, the target has missed no request.
+	overtakes := !none && n > 1 && c.over.IsZero() && c.unasked.fault == ""
 	c.mu.Unlock()
+	if overtakes {
+		c.t.flaps.noteFailure(c.t.checker.peer() + " answered only a repeated request")
+	}
 	switch {
 	case !none:
 		c.decide(policy.Observation{Outcome: r.outcome, Latency: latency, Reason: r.after(latency)}, r.badStatus)

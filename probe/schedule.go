@@ -88,6 +88,7 @@ type target struct {
 	first bool          // the target was not checked yet
 	index int           // in the heap; -1: not in it
 	check check
+	flaps flapDetector
 	blind atomic.Pointer[blindness] // nil: the newest check could be made
 
 	busy   bool // a check is under way, until its last attempt has returned
@@ -458,6 +459,7 @@ func (p *Prober) tell(t *target, o policy.Observation, badStatus bool) {
 		t.blind.Store(nil)
 	}
 	o.Target, o.At = t.ID, time.Now()
+	t.flaps.noteCheck(o)
 	p.metrics.observe(t.Check.Kind(), o, badStatus)
 	p.report(o)
 }

@@ -33,12 +33,12 @@ func TestExpiryOfCertificates(t *testing.T) {
 	w.awaitHealth("city-a", cityA, true, "www", "mail")
 	w.awaitExpiry("city-a", cityA, now.Add(2*day))
 	w.awaitExpiry("remote", remote, now.Add(2*day))
-	w.awaitCertificateAlarms(map[string]string{"certificate/" + cityB: "warning", "certificate/" + remote: "critical"})
+	w.awaitAlarms("token-expiring", map[string]string{"certificate/" + cityB: "warning", "certificate/" + remote: "critical"})
 
 	w.must(standby.Kill())
 	w.startBalancer(remote, strings.ReplaceAll(frontend, "ADDRESS.pem", "renewed.pem"))
 	w.awaitExpiry("remote", remote, now.Add(89*day))
-	w.awaitCertificateAlarms(map[string]string{"certificate/" + cityB: "warning"})
+	w.awaitAlarms("token-expiring", map[string]string{"certificate/" + cityB: "warning"})
 }
 
 func (w *world) awaitExpiry(site, address string, want time.Time) {
@@ -53,8 +53,8 @@ func (w *world) awaitExpiry(site, address string, want time.Time) {
 	})
 }
 
-// awaitCertificateAlarms waits until each node has exactly these severities, by cause.
-func (w *world) awaitCertificateAlarms(want map[string]string) {
+// awaitAlarms waits until the alarms with a code have exactly these severities on each node, by cause.
+func (w *world) awaitAlarms(code string, want map[string]string) {
 	w.t.Helper()
 	for _, n := range w.nodes {
 		testkit.Eventually(w.t, func() error {
@@ -66,7 +66,7 @@ func (w *world) awaitCertificateAlarms(want map[string]string) {
 			w.must(json.Unmarshal([]byte(out), &alarms))
 			found := map[string]string{}
 			for _, a := range alarms {
-				if a.Code == "token-expiring" {
+				if a.Code == code {
 					found[a.Cause] += a.Severity
 				}
 			}

@@ -53,7 +53,8 @@ func (n *Node) probePart(b *builder) (part, error) {
 }
 
 func (a *probes) alarms() []policy.AlarmStatus {
-	return append(a.prober.Alarms(), probe.ServedAlarms(a.served(), time.Now())...)
+	flapping := a.prober.Flapping(a.configured())
+	return slices.Concat(a.prober.Alarms(), probe.ServedAlarms(a.served(), time.Now()), probe.FlappingAlarms(flapping))
 }
 
 var descCertificateExpiry = desc("probe_certificate_expiry_timestamp_seconds", "End of the first certificate to expire at a checked address.", "site", "address")
@@ -64,11 +65,12 @@ func (a *probes) metrics(out scrape) {
 	}
 }
 
-func (a *probes) served() []probe.Served {
+func (a *probes) served() []probe.Served { return a.prober.Served(a.configured()) }
+
+func (a *probes) configured() map[policy.TargetID]policy.Target {
 	a.mu.Lock()
-	targets := a.targets
-	a.mu.Unlock()
-	return a.prober.Served(targets)
+	defer a.mu.Unlock()
+	return a.targets
 }
 
 // observe passes on the result of a check. Those of the addresses of a host are combined first.
