@@ -122,7 +122,7 @@ type DNS struct {
 }
 
 // Exec runs a program. Exit status 0 is success. Its environment holds PATH
-// and PHAROS_ADDRESS only; at the timeout its session is killed.
+// and PHAROS_ADDRESS only; at the timeout it is killed with its descendants.
 type Exec struct {
 	Argv []string `json:"argv"` // no shell; {address} in an argument stands for the address
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -32,8 +31,8 @@ const (
 	linger = 100 * time.Millisecond
 )
 
-// Program is a program to run: without a shell, in the root folder, in a session
-// and a process group of its own.
+// Program is a program to run: without a shell, in the root folder, in a process
+// group of its own.
 type Program struct {
 	Argv  []string // its path and arguments
 	Env   []string // all of its environment besides PATH, as NAME=value
@@ -48,9 +47,9 @@ type StartError struct{ Err error }
 func (e *StartError) Error() string { return "can't be run: " + e.Err.Error() }
 func (e *StartError) Unwrap() error { return e.Err }
 
-// Run runs the program until it exits or ctx ends, and then kills the rest of its process group, and
-// after the end of ctx that of its session. It returns stdout and stderr on a single line without
-// control characters; long output is shortened in the middle.
+// Run runs the program until it exits or ctx ends, and then kills the rest of its process group. The
+// end of ctx also kills the groups of its descendants, except daemons. It returns stdout and stderr
+// on a single line without control characters; long output is shortened in the middle.
 // The error is nil for exit status 0. Otherwise it is a StartError, the error of ctx
 // or its supervise.StallError if that killed the program, an *exec.ExitError, or an error of input or
 // output. New output and activity count as progress of ctx: see ReportActivity.
@@ -87,7 +86,7 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 		Dir:         "/",
 		Stdout:      stdout,
 		Stderr:      stderr,
-		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
 		WaitDelay:   linger,
 	}
 	if p.Input != nil {
@@ -97,7 +96,11 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return &StartError{err}
 	}
 	group := cmd.Process.Pid
-	stop := context.AfterFunc(ctx, func() { _ = unix.Kill(-group, unix.SIGKILL) })
+	killed := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(killed)
+		killWithDescendants(group)
+	})
 	var measuring supervise.WaitGroup
 	defer measuring.Wait()
 	running, ended := context.WithCancel(ctx)
@@ -107,11 +110,10 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	// can't have become another's.
 	for unix.Waitid(unix.P_PID, group, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
-	stop()
-	_ = unix.Kill(-group, unix.SIGKILL)
-	if ctx.Err() != nil {
-		killSession(group)
+	if !stop() {
+		<-killed
 	}
+	_ = unix.Kill(-group, unix.SIGKILL)
 	err := cmd.Wait()
 	switch {
 	case ctx.Err() != nil:
@@ -122,22 +124,17 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 	return err
 }
 
-// killSession kills all process groups of a session. timeout(1), for example, starts a group of its
-// own. A daemon has left the session, and goes on.
-func killSession(session int) {
-	entries, _ := os.ReadDir("/proc") // without it, only the program's own group is killed
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		if its, err := unix.Getsid(pid); err != nil || its != session {
-			continue
-		}
-		if group, err := unix.Getpgid(pid); err == nil {
-			_ = unix.Kill(-group, unix.SIGKILL)
+// killWithDescendants kills the group of a program, and those that its descendants lead, as timeout(1)
+// does. A daemon goes on: it has a session of its own, or its parent has ended.
+func killWithDescendants(program int) {
+	_ = unix.Kill(-program, unix.SIGSTOP) // a dead process would lose its children to init
+	session, _ := unix.Getsid(program)
+	for _, p := range withDescendants(program) {
+		if p.pid == p.group && p.session == session {
+			_ = unix.Kill(-p.group, unix.SIGKILL)
 		}
 	}
+	_ = unix.Kill(-program, unix.SIGKILL) // even if /proc hides it
 }
 
 // excerpt keeps the beginning and the end of the output.

@@ -100,6 +100,40 @@ func TestProgramIsKilledWithItsOtherGroups(t *testing.T) {
 	wantDead(t, pids, 1)
 }
 
+// A program that has started a server may be killed later, for example because the node stops.
+func TestServerOutlivesItsKilledProgram(t *testing.T) {
+	for name, start := range map[string]string{
+		"in its own session": "setsid sh -c '%s' &",
+		"in its own group":   `bash -c 'set -m; sh -c "$0" &' '%s';`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			server := fmt.Sprintf("cd %s; echo $$ >pid; until test -e request; do sleep 0.01; done; touch response", dir)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			p := shell(fmt.Sprintf(start+" until test -s %s/pid; do :; done; echo started; sleep 100", server, dir))
+			p.Printed = func(string) { cancel() }
+			if _, err := p.Run(ctx); !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v, want that it was cancelled", err)
+			}
+			if err := os.WriteFile(filepath.Join(dir, "request"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			wantDead(t, filepath.Join(dir, "pid"), 1)
+			if _, err := os.Stat(filepath.Join(dir, "response")); err != nil {
+				t.Errorf("the server has not responded: %v", err)
+			}
+		})
+	}
+}
+
+// Scripts call setpgid to signal their children, but it fails for the leader of a session.
+func TestProgramLeadsNoSession(t *testing.T) {
+	if _, err := shell("read -r _ _ _ _ _ session _ </proc/$$/stat && test $session != $$").Run(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
 // What a program leaves in its group dies with it.
 func TestProgramLeavesNothing(t *testing.T) {
 	pids := filepath.Join(t.TempDir(), "pids")
