@@ -29,7 +29,7 @@ func (d *doctor) healthChecks() {
 		last := d.observe(ctx, checks)
 		return append(findings, words.Each(checks, func(c check) Finding {
 			o, observed := last[c.ID]
-			return d.checkFinding(c.of.Site, o, observed).of(c.Label + words.Prefix(" at ", string(c.of.Site)))
+			return d.checkFinding(c, o, observed).of(c.Label + words.Prefix(" at ", string(c.of.Site)))
 		})...)
 	})
 }
@@ -125,7 +125,7 @@ func (d *doctor) plainName(name string) (closest policy.PlainName) {
 	return closest
 }
 
-func (d *doctor) checkFinding(site policy.SiteID, o policy.Observation, observed bool) Finding {
+func (d *doctor) checkFinding(c check, o policy.Observation, observed bool) Finding {
 	switch {
 	case !observed:
 		return notTested("the check has not ended in time", "raise --timeout")
@@ -133,9 +133,11 @@ func (d *doctor) checkFinding(site policy.SiteID, o policy.Observation, observed
 		return passed("%s", o.Reason)
 	case o.Outcome == policy.Unable:
 		return notTested(o.Reason, "if the service has the rights that you lack, repeat the command with sudo")
+	case o.Outcome == policy.Timeout && c.Check.Exec != nil:
+		return failed(o.Reason, "run the program by hand to see what it waits for, or raise the timeout of the check")
 	case o.Outcome == policy.Timeout:
 		return failed(o.Reason, "let this host through the firewalls to that address, and check that it is up")
-	case d.startedByPlan(site):
+	case d.startedByPlan(c.of.Site):
 		return notTested(o.Reason+", but a plan starts the applications of this site", "rehearse the plan")
 	}
 	return failed(o.Reason, "start or repair the service there, or correct the check in the configuration")

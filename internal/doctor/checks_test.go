@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -39,4 +40,12 @@ func TestHealthChecks(t *testing.T) {
 	cancel()
 	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
 	must(t, compare(ended, in, "checks", late, late))
+}
+
+func TestProgramOfACheckTimesOut(t *testing.T) {
+	t.Parallel()
+	f, text := withService(t, 1)
+	text = strings.Replace(text, "tcp: {port: 1}, interval: 1m, timeout: 30s", `exec: {argv: [/bin/sleep, "100"]}, timeout: 50ms`, 1)
+	hangs := row{"...", Failed, "no answer from /bin/sleep...", "run the program by hand ..."}
+	expect(t, f.load(text), "checks", hangs, hangs)
 }
