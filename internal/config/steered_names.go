@@ -62,7 +62,9 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 	errs, warns := s.checkSigning(byName)
 	textErrs, textWarns := s.checkTextNames(byName)
 	errs, warns = append(errs, textErrs...), append(warns, textWarns...)
-	warns = append(warns, s.checkSubzones(byName)...)
+	for _, hidden := range s.checkSubzones(byName) {
+		warns = append(warns, hidden...)
+	}
 	for _, z := range byName {
 		hints, bypasses := s.checkBindings(z)
 		errs, warns = append(errs, hints...), append(warns, bypasses...)

@@ -7,13 +7,23 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/zones"
 )
 
+// CheckSubzones returns those warnings of CheckZones that are about hidden records, by the name of the zone that has them.
+func CheckSubzones(s *Settings, loaded map[string]*zones.Zone) map[string]policy.Problems {
+	warnings := map[string]policy.Problems{}
+	for parent, warns := range s.checkSubzones(loaded) {
+		warnings[parent] = sortFindings(warns)
+	}
+	return warnings
+}
+
 // checkSubzones warns of records that have no answer, because a zone below that of their file has
-// taken their name, and lacks them. loaded has the zones by name.
-func (s *Settings) checkSubzones(loaded map[string]*zones.Zone) (warns []finding) {
+// taken their name, and lacks them. Both maps are by the name of the zone.
+func (s *Settings) checkSubzones(loaded map[string]*zones.Zone) map[string][]finding {
 	if len(loaded) < 2 { // a reload also checks each zone alone
 		return nil
 	}
@@ -34,11 +44,13 @@ func (s *Settings) checkSubzones(loaded map[string]*zones.Zone) (warns []finding
 			}
 		}
 	}
+	warns := map[string][]finding{}
 	for parent, below := range subzones {
 		hidden := hiddenRecords(parent, below)
 		for _, name := range slices.Sorted(maps.Keys(hidden)) {
 			const text = "the zone %s hides records in the file of %s, which get no answer: %s. Move them to its file, or delete them"
-			warns = append(warns, finding{s.zonePositions[name], fmt.Sprintf(text, name, parent.Name(), words.Some(hidden[name]))})
+			warning := finding{s.zonePositions[name], fmt.Sprintf(text, name, parent.Name(), words.Some(hidden[name]))}
+			warns[parent.Name()] = append(warns[parent.Name()], warning)
 		}
 	}
 	return warns

@@ -123,6 +123,7 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 		return nil, err
 	}
 	kept := n.keeper.Kept()
+	hidden := next.hiddenRecords()
 	var changed []api.Zone
 	for i := range next.zones {
 		z := &next.zones[i]
@@ -131,10 +132,21 @@ func (n *Node) ZoneReload(ctx context.Context, name string, accept bool, author 
 		}
 		n.log.Info("zone loaded", "zone", z.Spec.Name, "source", z.source(), "author", author, "accept", accept, "error", z.Err)
 		status := z.status(n.keeper.Unkept(), kept)
-		status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before))
+		status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before), hidden[z.Spec.Name])
 		changed = append(changed, status)
 	}
 	return changed, nil
+}
+
+// hiddenRecords warns of records that a zone below their own hides, by the name of their zone.
+func (d *deployment) hiddenRecords() map[string]policy.Problems {
+	loaded := map[string]*zones.Zone{}
+	for i := range d.zones {
+		if z := &d.zones[i]; z.Zone != nil {
+			loaded[z.Spec.Name] = z.Zone
+		}
+	}
+	return config.CheckSubzones(d.settings, loaded)
 }
 
 // rejectUnfit restores the previous version of each zone whose new version does not fit the
@@ -189,7 +201,7 @@ func (n *Node) ZoneRollback(ctx context.Context, name string, author string) (ap
 	}
 	n.log.Warn("zone rolled back", "zone", name, "from", from, "to", z.Zone.Serial(), "author", author)
 	status := z.status(n.keeper.Unkept(), n.keeper.Kept())
-	status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before))
+	status.Warnings = slices.Concat(status.Warnings, n.state().overrideWarningsOf(z, before), next.hiddenRecords()[name])
 	return status, nil
 }
 

@@ -241,6 +241,25 @@ func TestRejectedRollbackChangesNothing(t *testing.T) {
 	r.wantAnswer(addrA)
 }
 
+func TestZoneReloadWarnsOfHiddenRecords(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	text, err := os.ReadFile(r.configPath())
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.write("pharos.yaml", strings.Replace(string(text), "zones: [", "zones: [{name: eu.shop.example., file: eu.zone}, ", 1))
+	r.write("eu.zone", "$TTL 60\n@ SOA ns.example. h 1 3600 600 86400 60\n@ NS ns.example.\n")
+	r.start()
+	r.writeZone(2, "api.eu IN A 192.0.2.1\n")
+	for _, name := range []string{"shop.example.", ""} {
+		zones, err := r.node.ZoneReload(t.Context(), name, false, "root")
+		if err != nil || strings.Count(fmt.Sprint(zones), "api.eu.shop.example. A") != 1 {
+			t.Errorf("zone reload %q: %+v, %v", name, zones, err)
+		}
+	}
+}
+
 // A zone that no longer lets a name be steered is refused, also when the zone
 // alone is loaded again.
 func TestZoneThatDoesNotFitTheSteeredNames(t *testing.T) {
