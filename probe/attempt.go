@@ -186,9 +186,11 @@ func (c *check) attempt(n int) {
 	exhausted := c.running == 0 && (c.made == c.t.Attempts || c.steps >= c.t.Attempts)
 	// If a fault of this host has prevented the first attempt, the target has missed no request.
 	overtakes := !none && n > 1 && c.over.IsZero() && c.unasked.fault == ""
+	waited := time.Since(c.start)
 	c.mu.Unlock()
 	if overtakes {
-		c.t.flaps.noteFailure(c.t.checker.peer() + " answered only a repeated request")
+		// The decision cancels the first attempt, so nobody learns whether it was lost or only slow.
+		c.t.flaps.noteFailure("no answer from " + c.t.checker.peer() + " within " + duration(waited) + ", but to a later attempt")
 	}
 	switch {
 	case !none:
