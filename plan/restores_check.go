@@ -275,6 +275,11 @@ func (r *restores) obstacles(ctx context.Context, s Restore, status policy.Statu
 		if member := findLag(r.cluster.Lag(), s.Database).Member(place.Site); report.Idle && member.Known() {
 			list = append(list, words.NewObstacle("its server runs, but not in "+place.Path, "name the data directory of that server as the path of its place, or stop the server if its files are deleted").VitalIf(r.run.inPlace()))
 		}
+		if unit := report.InactiveUnit; unit != "" {
+			cause := fmt.Sprintf("its server runs outside of the unit %s, so the program stop would not stop it", unit)
+			remedy := fmt.Sprintf("shut that server down by hand and run systemctl start %s on the host of %s, or name its unit in stop and start", unit, place.Node)
+			list = append(list, words.NewObstacle(cause, remedy).VitalIf(r.run.inPlace()))
+		}
 		if report.Runs() && !r.run.inPlace() {
 			list = append(list, words.NewObstacle("the machine runs there, and would be shut down and replaced", "make sure that it has no newer data, and shut it down"))
 		}

@@ -93,6 +93,16 @@ func TestDryRunNamesUntriedPrograms(t *testing.T) {
 	w.expect(t, verdict, "No obstacles.", "Not tested: whether stop and start of orders")
 }
 
+func TestServerOutsideOfItsUnit(t *testing.T) {
+	var texts []string
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		w.locked(func() { w.vault.places[0].InactiveUnit = "mariadb" })
+		time.Sleep(pointInterval)
+		texts = w.checkTexts(ctx, Request{Plan: "p", Kind: Failover})
+	})
+	w.expect(t, texts, "orders at city-a: its server runs outside of the unit mariadb")
+}
+
 func TestRestoreAsOf(t *testing.T) {
 	var run Run
 	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {

@@ -51,6 +51,7 @@ func TestMariaDBRebuildAttempts(t *testing.T) {
 	fails("a full disk", "MiB are free")
 	resizeDisk(t, m.disk("remote"), diskSize)
 	fails("a broken copy", "lost the source", "backup() { echo lost the source >&2; return 1; }")
+	fails("a stop without effect", "a server still runs", "stop() { :; }")
 	m.sql("remote", "SELECT 1")
 	for range 2 {
 		fails("a failed start", "no start", "start() { echo no start >&2; return 1; }")

@@ -59,6 +59,9 @@ func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
 	if err := p.execute(ctx, "stop", at.Stop); err != nil {
 		return err
 	}
+	if err := p.checkStopped(); err != nil {
+		return err
+	}
 	if err := p.vacate(); err != nil {
 		return err
 	}

@@ -60,6 +60,7 @@ type place struct {
 	trials    []Trial
 	results   []TrialResult      // one for each of trials
 	tried     replication.Choice // of the last trial
+	inactive  string             // Status.InactiveUnit, as of the last trial
 	former    []FormerData
 	waiting   string             // see Boot
 	exports   map[string]*export // by ID
@@ -270,6 +271,7 @@ func (p *place) status() Status {
 	at, j := p.want.at, p.journal
 	s := Status{Dataset: p.name, Node: p.r.cfg.Node, Site: p.r.cfg.Site, Path: at.Path, Former: p.former, Exports: p.exportStatus()}
 	s.Destination, s.Unusable, s.Idle = p.facts.Destination, p.facts.unusable, p.facts.idle
+	s.InactiveUnit = p.inactive
 	s.Trials = append([]TrialResult(nil), p.results...)
 	if m := p.want.dataset.Machine(); m != nil {
 		s.Machine, s.Place, s.Host, s.Former = m.Name, at.Machine, p.r.host, formerMachines(p.r.host, m.Name)

@@ -52,8 +52,10 @@ type Status struct {
 	// Unusable has an error for each of the programs stop and start that the node can't start.
 	Unusable []string `json:"unusable,omitempty"`
 	// Idle reports that the dataset is a database, and that no server uses the path.
-	Idle   bool          `json:"idle,omitempty"`
-	Trials []TrialResult `json:"trials,omitempty"`
+	Idle bool `json:"idle,omitempty"`
+	// InactiveUnit is the unit of the program stop, if a server runs in the path although that unit does not; otherwise "".
+	InactiveUnit string        `json:"inactive_unit,omitzero"`
+	Trials       []TrialResult `json:"trials,omitempty"`
 
 	// Task is the current task, or the last one that was installed; nil if there is neither.
 	Task     *TaskStatus  `json:"task,omitempty"`

@@ -98,7 +98,8 @@ func (p *place) try(ctx context.Context, c replication.Choice) error {
 	if want.target() == "" {
 		return errors.New("the place has left its configuration")
 	}
-	p.locked(func() { p.tried = c })
+	inactive := p.r.inactiveUnit(ctx, want.at)
+	p.locked(func() { p.tried, p.inactive = c, inactive })
 	defer p.inspectOnce(want)
 	err := p.r.try(want.dataset, ctx, c)
 	if m := want.dataset.Machine(); m != nil && err == nil {
