@@ -44,6 +44,7 @@ for package in "${@:3}"; do
       install -m 644 deploy/pharos.service /etc/systemd/system/pharos-replicate.service
       cp -r deploy/drop-ins/pharos-replicate /etc/systemd/system/pharos-replicate.service.d
       sh deploy/package/postinstall configure ;;
+    polkitd) ;; # the systemctl of the lab asks no rules
     bind9-dnsutils) command -v dig ;;
     bird2) command -v bird ;;
     python3-*) test -d "/usr/lib/python3/dist-packages/$(tr - _ <<<"${package#python3-}")" ;;

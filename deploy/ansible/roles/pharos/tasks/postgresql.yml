@@ -30,7 +30,16 @@
       host all,replication all {{ address }}/{{ 128 if ':' in address else 32 }} scram-sha-256
       {% endfor %}
 
-# After a rebuild, the server runs outside of its unit, which systemd could not start or reload.
+- name: Let rebuilds start the server in its unit
+  ansible.builtin.shell:
+    cmd: |
+      set -eo pipefail
+      sed 's/@15-main/@{{ pharos_version.stdout }}-main/' /usr/share/pharos/deploy/50-pharos-restore.rules |
+        install -D -m 644 /dev/stdin /etc/polkit-1/rules.d/50-pharos-rebuild.rules
+    executable: /bin/bash
+    creates: /etc/polkit-1/rules.d/50-pharos-rebuild.rules
+
+# After a rebuild without that rule, the server runs outside of its unit, which systemd could not start or reload.
 - name: Start PostgreSQL, or let it read these files
   ansible.builtin.shell: | # noqa: command-instead-of-module
     if {{ pharos_server_settings.changed | lower }} || ! pg_ctlcluster {{ pharos_version.stdout }} main status; then

@@ -25,7 +25,7 @@ pharos_generated:
 
 pharos_products:
   postgresql:
-    server: [postgresql]
+    server: [postgresql, polkitd]
     client: postgresql-client
     unit: postgresql@
     port: 5432
