@@ -56,6 +56,8 @@ type Condition struct {
 	arrived bool
 	// deferred reports that the condition was not checked, because other runs come first.
 	deferred bool
+	// awaitsOthers reports that the condition may need the changes of the other resources, so it must not hold them up.
+	awaitsOthers bool
 	// futile reports that the condition can no longer be met without a loss, so the run is rolled back.
 	futile bool
 }

@@ -111,6 +111,7 @@ func (r *restores) checkInstalled(ctx context.Context) Condition {
 		return Condition{Text: "the restored data is not in its place", Change: promoteChange}
 	}
 	c, all := r.reached(ctx, restorer.Installed)
+	c.awaitsOthers = len(all) > 0 && !slices.ContainsFunc(all, r.awaitsPlacement)
 	var former []string
 	for _, s := range all {
 		if s.Former != "" {
@@ -121,6 +122,14 @@ func (r *restores) checkInstalled(ctx context.Context) Condition {
 		c.remarks = []string{"Former data: " + strings.Join(former, ", ")}
 	}
 	return c
+}
+
+// awaitsPlacement reports whether a restore keeps the databases closed. Files do so only until they are in their place,
+// because their program start may need an open database.
+func (r *restores) awaitsPlacement(s Restore) bool {
+	task := r.task(s)
+	filesPlaced := s.Database == "" && task != nil && task.Starting
+	return !s.Installed && !filesPlaced
 }
 
 // reached is met if the tasks of all restores are in one of these phases. It also returns the

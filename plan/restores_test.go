@@ -74,6 +74,24 @@ func TestRepair(t *testing.T) {
 		"promote ok: orders accepts writes at city-a. Former data: /a/orders.before-RUN, /a/uploads.before-RUN")
 }
 
+// TestApplicationNeedsItsDatabaseToStart opens the database once the files are in their place, and no earlier.
+func TestApplicationNeedsItsDatabaseToStart(t *testing.T) {
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(withDatabase), func(ctx context.Context, w *world) {
+		files := w.vault.places[2]
+		w.locked(func() { w.vault.needsRows, files.stopFails = true, true })
+		run := w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.installs() })
+		time.Sleep(10 * time.Second)
+		w.locked(func() {
+			if w.sites["city-a"].Writable() {
+				w.violate("the database is open beside the former files")
+			}
+			files.stopFails = false
+		})
+		w.followUntil(ctx, run, func(r Run) bool { return r.Step == StepProtect })
+	})
+	w.expect(t, nil)
+}
+
 func TestLossIncludesTheLagOfACopy(t *testing.T) {
 	copied := time.Date(2020, 12, 17, 9, 0, 0, 0, time.UTC)
 	r := restores{execution: &execution{run: &Run{}, cluster: Cluster{Copies: func() []replication.Status { return nil }}}}

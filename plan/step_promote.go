@@ -25,7 +25,7 @@ func (s promoteStep) condition() string {
 func (s promoteStep) check(ctx context.Context) Condition {
 	parts := s.checkEach(ctx)
 	c := join(s.condition(), ": ", parts)
-	if slices.ContainsFunc(parts, func(p Condition) bool { return !p.Met && p.Change == "" }) {
+	if slices.ContainsFunc(parts, func(p Condition) bool { return !p.Met && p.Change == "" && !p.awaitsOthers }) {
 		c.Change = ""
 	}
 	return c

@@ -36,6 +36,7 @@ type vault struct {
 	damaged   bool          // each attempt fails halfway
 	untried   error         // the result of trials
 	lostFrom  uint64        // the first state in which trials find damage; 0 for none
+	needsRows bool          // the program start of uploads fails until the database is open
 }
 
 type storedState struct {
@@ -46,9 +47,10 @@ type storedState struct {
 // simulatedPlace has the rules that package restorer documents.
 type simulatedPlace struct {
 	restorer.Status
-	node     *node
-	process  *process // that has begun the preparation
-	installs int
+	node      *node
+	process   *process // that has begun the preparation
+	installs  int
+	stopFails bool
 }
 
 // pointInterval is the schedule of uploads.
@@ -147,6 +149,7 @@ func (w *world) work(p *simulatedPlace) {
 	task, given := p.task()
 	now, size := p.Task, int64(w.vault.takes/tick)
 	switch {
+	case now != nil && now.Phase == restorer.Installing && p.stopFails:
 	case now != nil && now.Phase == restorer.Installing:
 		w.install(p)
 	case !given:
@@ -179,6 +182,10 @@ func (w *world) install(p *simulatedPlace) {
 		w.vault.uploads[at.id] = data
 	} else if !at.Kept {
 		*at.Server = databasetest.Server{Log: data, Fenced: true, Boots: at.Boots + 1, Started: p.Task.Swapped}
+	}
+	p.Task.Starting = w.vault.needsRows && p.Dataset == "uploads" && !at.Writable()
+	if p.Task.Starting {
+		return
 	}
 	p.Task.Phase, p.Task.Former = restorer.Installed, p.Path+".before-RUN"
 	p.installs++

@@ -136,6 +136,11 @@ func (p *place) finish(ctx context.Context, at replication.RestorePlace, start b
 		return err
 	}
 	if start {
+		j := p.journal
+		j.Placed = true
+		if err := p.save(j); err != nil {
+			return err
+		}
 		if err := p.execute(ctx, "start", at.Start); err != nil {
 			return err
 		}

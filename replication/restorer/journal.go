@@ -36,6 +36,7 @@ type journal struct {
 	// Vacated is stored between the renames. Without it, missing prepared data was deleted and not installed.
 	Vacated bool      `json:"vacated,omitempty"`
 	Swapped time.Time `json:"swapped,omitzero"` // stored with Vacated
+	Placed  bool      `json:"placed,omitzero"`  // stored once the second rename is on disk
 	// Secret ends the names of prepared and former files. It is "" for a database, which only its server can read.
 	Secret string `json:"secret,omitzero"`
 
@@ -94,7 +95,7 @@ func (p *place) save(j journal) error {
 	if err := p.r.write(p.journalFile(), j); err != nil {
 		return fmt.Errorf("write the journal: %w", err)
 	}
-	advanced := j.Run != p.journal.Run || j.Phase != p.journal.Phase || j.Boot != p.journal.Boot
+	advanced := j.Run != p.journal.Run || j.Phase != p.journal.Phase || j.Placed != p.journal.Placed || j.Boot != p.journal.Boot
 	if j.Run != "" && advanced {
 		p.log.Info("restore", "run", j.Run, "phase", j.Phase, "path", j.Path)
 		defer p.r.changed()

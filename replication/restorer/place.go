@@ -211,7 +211,7 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 		if there, err := exists(j.prepared()); there || err != nil {
 			return err
 		}
-		j.Phase, j.Vacated = Preparing, false // somebody has deleted it
+		j.Phase, j.Vacated, j.Placed = Preparing, false, false // somebody has deleted it
 		if err := p.save(j); err != nil {
 			return err
 		}
@@ -286,6 +286,7 @@ func (p *place) status() Status {
 		Run: j.Run, Choice: j.Choice, Phase: j.Phase, Prepared: j.Result, Former: j.Former, Swapped: j.Swapped,
 		Error: p.failure.last, Failures: p.failure.count, FailingSince: p.failure.since, Queued: p.turn != nil && !p.turn.active,
 	}
+	s.Task.Starting = j.Phase == Installing && j.Placed
 	if !j.Boot.Started.IsZero() {
 		s.Task.Boot = &Boot{j.Boot.Started, j.Boot.Ready, p.waiting}
 	}

@@ -116,6 +116,9 @@ func TestFailingStopRenamesNothing(t *testing.T) {
 		}
 		r.pass(time.Minute)
 		r.expect(Installing, "data=old data.restore-a=new")
+		if r.Status()[0].Task.Starting {
+			t.Error("the former data counts as restored")
+		}
 		if a := Alarms(r.Status()); len(a) != 1 || a[0].Severity != policy.Critical || a[0].Error != "stop (stop): exit status 1: output" {
 			t.Errorf("found the alarms %+v", a)
 		}
@@ -169,6 +172,9 @@ func TestFailingStartDoesNotBlockTheNextRun(t *testing.T) {
 		r.set(task("a", true))
 		r.pass(time.Minute)
 		r.expect(Installing, replaced)
+		if !r.Status()[0].Task.Starting {
+			t.Error("the run can't tell that only start is missing")
+		}
 		r.set(task("b", false))
 		r.expect(Prepared, replaced+" data.restore-b=new")
 		r.failing.Store("start", false)

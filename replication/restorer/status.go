@@ -70,6 +70,8 @@ type TaskStatus struct {
 	Phase  Phase              `json:"phase"`
 	// Queued reports that the task waits for the end of other restores on its node.
 	Queued bool `json:"queued,omitzero"`
+	// Starting reports that the data is at the path, and that only the program start has not succeeded yet.
+	Starting bool `json:"starting,omitzero"`
 	// DoneBytes and Bytes count the current attempt to prepare the data. Bytes is 0 if it is not known.
 	DoneBytes int64 `json:"done_bytes,omitempty"`
 	Bytes     int64 `json:"bytes,omitempty"`
