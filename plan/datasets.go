@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -276,17 +277,25 @@ func (r *datasets) targetStore(d replication.Dataset) (string, error) {
 	return "", fmt.Errorf("dataset %s has no store at %s", d.Name, r.run.To)
 }
 
-// checkReversed is met if all datasets are copied from the target.
+// checkReversed is met if all datasets are copied from the target. In the step protect, they may have followed their services.
 func (r *datasets) checkReversed(ctx context.Context) Condition {
 	var reasons []words.Message
 	for _, d := range r.plan.Datasets {
 		if source, err := r.source(ctx, d); err != nil {
 			reasons = append(reasons, words.Failure("the source of "+d.Name+" is unknown", err))
-		} else if source != r.run.To {
+		} else if source != r.copiedFrom(ctx, d) {
 			reasons = append(reasons, words.Plainf("%s is copied from %s", d.Name, source))
 		}
 	}
 	return unmet(reasons, "", promoteChange)
+}
+
+// copiedFrom returns the site that must be the source of a dataset now.
+func (r *datasets) copiedFrom(ctx context.Context, d replication.Dataset) policy.SiteID {
+	if r.run.Step != StepProtect || r.unreversed != nil {
+		return r.run.To
+	}
+	return cmp.Or(r.followedTo(ctx, &d), r.run.To)
 }
 
 // checkPromoted lets a rescue continue without a store that fails.
@@ -352,7 +361,14 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 	var behind []words.Message
 	var late []string
 	for _, d := range r.plan.Datasets {
-		for _, site := range r.sitesOutside() {
+		source := r.copiedFrom(ctx, d)
+		if source != r.run.To {
+			late = append(late, fmt.Sprintf("%s is copied from %s, which serves %s", d.Name, source, d.Service))
+		}
+		for _, site := range r.plan.sites() {
+			if site == source {
+				continue
+			}
 			at := r.copyAt(d, site)
 			if state, inSync := copyState(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
 				behind = append(behind, state.Of(fmt.Sprintf("%s at %s", d.Name, site)))
@@ -361,7 +377,7 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 			if at.Kept != nil && at.Kept.Count > 0 {
 				n := at.Kept.Count
 				late = append(late, fmt.Sprintf("%s of %s at %s %s written after the last copy, so %s lacks %s: see pharos replication status %s",
-					words.Count(n, "object"), d.Name, site, words.Plural(n, "was", "were"), r.run.To, words.Plural(n, "it", "them"), d.Name))
+					words.Count(n, "object"), d.Name, site, words.Plural(n, "was", "were"), source, words.Plural(n, "it", "them"), d.Name))
 			}
 		}
 	}

@@ -194,9 +194,7 @@ func (r *restores) checkProtected(ctx context.Context) Condition {
 	}
 	var parts []Condition
 	for _, d := range r.restoredCopies() {
-		for _, at := range r.otherStores(d) {
-			parts = append(parts, r.checkSpread(ctx, at))
-		}
+		parts = append(parts, r.checkCopies(ctx, d)...)
 	}
 	for _, s := range all {
 		if order, ordered := r.first[s.Dataset]; ordered && r.stored(s).Versions.Hidden != nil { // only an operator ends that

@@ -23,6 +23,20 @@ func (x *execution) copySource(ctx context.Context, d *replication.Dataset) poli
 	return policy.SiteID(d.SourceSite(now))
 }
 
+// followedTo returns the other site in the metro of the target to which a copy has followed its service, or "".
+func (x *execution) followedTo(ctx context.Context, d *replication.Dataset) policy.SiteID {
+	source := x.copySource(ctx, d)
+	if d.Service == "" || source == "" || source == x.run.To {
+		return ""
+	}
+	status, _ := x.cluster.State(ctx) // after an error, no site is answered
+	serves := slices.Contains(answeredSites(service(status, policy.ServiceID(d.Service))), source)
+	if !serves || metro(status, source) != metro(status, x.run.To) {
+		return ""
+	}
+	return source
+}
+
 // servedFiles returns the copy of the first dataset that a plan restores in place where its service is, or nil.
 func (p *Plan) servedFiles() *replication.Dataset {
 	for _, d := range p.Restorable {
@@ -66,6 +80,9 @@ func (r *restores) otherStores(d *replication.Dataset) (all []storedAt) {
 // spread orders the runs that carry the restored files to the other stores.
 func (r *restores) spread(ctx context.Context) (failed error) {
 	for _, d := range r.restoredCopies() {
+		if r.followedTo(ctx, d) != "" { // the order would accept the files of that site instead
+			continue
+		}
 		for _, at := range r.otherStores(d) {
 			if _, ordered := r.spreading[at]; ordered {
 				continue
@@ -78,6 +95,16 @@ func (r *restores) spread(ctx context.Context) (failed error) {
 		}
 	}
 	return failed
+}
+
+// checkCopies returns whether each other store has got the restored files. Once the copy has left the target, no run of it can
+// show that, so a warning replaces the wait.
+func (r *restores) checkCopies(ctx context.Context, d *replication.Dataset) []Condition {
+	if site := r.followedTo(ctx, d); site != "" {
+		text := fmt.Sprintf("%s has followed %s to %s, which may not have got the restored files: check them there, or repeat the restore", d.Name, d.Service, site)
+		return []Condition{Condition{Text: text}.tolerated()}
+	}
+	return words.Each(r.otherStores(d), func(at storedAt) Condition { return r.checkSpread(ctx, at) })
 }
 
 // checkSpread is met if a store has got the restored files.
@@ -99,7 +126,7 @@ func (r *restores) checkSpread(ctx context.Context, at storedAt) Condition {
 // awaitsCopy reports whether the backups of a dataset read a folder that still has the former files.
 func (r *restores) awaitsCopy(ctx context.Context, s Restore) bool {
 	d := r.plan.restorable(s.Dataset)
-	if d.PlacesCopy() == nil {
+	if d.PlacesCopy() == nil || r.followedTo(ctx, d.PlacesCopy()) != "" {
 		return false
 	}
 	read := storedAt{d.PlacesCopy().Name, d.PlacesCopy().StoreAt(d.Source.Site)}

@@ -92,6 +92,32 @@ func TestApplicationNeedsItsDatabaseToStart(t *testing.T) {
 	w.expect(t, nil)
 }
 
+// TestServiceLeavesTheRestoredFiles ends a run whose service, and so its files, have failed over inside the metro.
+func TestServiceLeavesTheRestoredFiles(t *testing.T) {
+	var run Run
+	followsService := func(w *world) {
+		withFiles(w)
+		w.plan.Datasets[0].Service = "shop"
+		w.plan.Restorable[0].Points.Copy = &w.plan.Datasets[0]
+	}
+	w := simulate(t, schedule{engine: database.MariaDB}, inPlace(followsService), func(ctx context.Context, w *world) {
+		w.locked(func() { w.nodes[0].otherAnswers = true }) // holds up the step redirect
+		run = w.follow(ctx, Request{Kind: Failover}, func(r Run) bool { return r.Step == StepRedirect })
+		w.locked(func() { w.answer, w.files.source, w.nodes[0].otherAnswers = "city-b", "city-b", false })
+		run = w.followUntil(ctx, run, func(r Run) bool { return r.State.Final() })
+	})
+	w.expect(t, recordTexts(run), "photos has followed shop to city-b, which may not have got the restored files")
+}
+
+func TestAbortNamesNoSiteThatTheServiceHasLeft(t *testing.T) {
+	run := Run{To: "city-a", State: Running, Step: StepProtect}
+	run.Services = []policy.ServiceID{"shop"}
+	run.Elsewhere = map[policy.ServiceID][]policy.SiteID{"shop": {"city-b"}}
+	if text := run.AbortCaution()[0]; strings.Contains(text, "moved shop") {
+		t.Errorf("found %q", text)
+	}
+}
+
 func TestLossIncludesTheLagOfACopy(t *testing.T) {
 	copied := time.Date(2020, 12, 17, 9, 0, 0, 0, time.UTC)
 	r := restores{execution: &execution{run: &Run{}, cluster: Cluster{Copies: func() []replication.Status { return nil }}}}

@@ -136,8 +136,12 @@ func (r *Run) AbortCaution() []string {
 	if r.Step != StepProtect || r.State.Final() {
 		return nil
 	}
+	done := fmt.Sprintf("moved %s to %s", r.Objects(), r.To)
+	if len(r.Elsewhere) > 0 { // a service is at another site
+		done = fmt.Sprintf("put the data at %s in service", r.To)
+	}
 	list := []string{
-		fmt.Sprintf("%s %s has moved %s to %s, and can't be rolled back.", r.Verb(), r.ID, r.Objects(), r.To),
+		fmt.Sprintf("%s %s has %s, and can't be rolled back.", r.Verb(), r.ID, done),
 		fmt.Sprintf("An abort ends it without the missing copies: data without a copy is lost if %s fails.", r.To),
 	}
 	if r.Planned() && !r.Compared() {

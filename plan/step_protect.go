@@ -15,6 +15,9 @@ func (s protectStep) condition() string {
 	if len(s.objects()) == 0 {
 		return "nothing needs a copy"
 	}
+	if len(s.run.Elsewhere) > 0 { // files follow their service
+		return words.Join(s.objects(), ", ") + " copied"
+	}
 	return fmt.Sprintf("%s copied from %s", words.Join(s.objects(), ", "), s.run.To)
 }
 
