@@ -136,7 +136,7 @@ func (s *tale) command(f []string) {
 		s.network(f)
 	case "fail", "heal":
 		s.damage(f)
-	case "routed", "failing", "stopping", "handover", "routes", "endpoints":
+	case "routed", "failing", "stopping", "handover", "routes", "sharing", "endpoints":
 		s.routing(f[0], s.members(f[1:2])[0], f[2:])
 	case "quiet", "verbose":
 		s.m.quiet = f[0] == "quiet"
@@ -185,6 +185,12 @@ func (s *tale) routing(command string, n *member, vips []string) {
 		for _, v := range n.s.rev.VIPs {
 			state, why := Route(v, nil)
 			s.say("  %s %s%s", v.Address, state, paren(why))
+		}
+	case "sharing":
+		for _, m := range n.s.Status(s.m.now).Members {
+			if m.MayShareVIP {
+				s.say("  %s may share a VIP", m.Node)
+			}
 		}
 	case "endpoints":
 		for _, svc := range n.s.Status(s.m.now).Services {
