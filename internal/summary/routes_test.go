@@ -66,7 +66,7 @@ func TestKeptRoutesWithoutAProblemOfTheSite(t *testing.T) {
 	cutOff(&alone, "city-b")
 	alone.HasQuorum, alone.Members[0].MayShareVIP = false, true
 	for want, st := range map[string]policy.Status{
-		"edge-a2 may still announce shared VIPs":          sibling,
+		"edge-a2 may still announce shared VIPs":        sibling,
 		"Nodes that are cut off, perhaps this one, may": alone,
 	} {
 		s := New(st, nil)
