@@ -121,10 +121,7 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 
 // concludeOrder waits for the last files of a drained site. Its error is a partialError, because the order is in effect.
 func (a *app) concludeOrder(ctx context.Context, c *api.Client, r api.OrderRequest, res api.OrderResult) (err error) {
-	doubts := words.Clauses("; ", res.Doubts...)
-	if res.Partial != "" {
-		return &partialError{words.Clauses("; ", res.Partial, doubts)}
-	}
+	doubts := words.Clauses("; ", append([]string{res.Partial}, res.Doubts...)...)
 	scope := policy.ParseScope(r.Key)
 	drainsSite := r.Kind == policy.KindDrain && !r.Clear && scope.Type == policy.ScopeSite
 	skipsCopy := slices.Contains(r.BreakGlass, policy.RuleCopy)
