@@ -21,8 +21,9 @@ func isPrivate(key string) bool {
 }
 
 // Protect closes the private subfolders of Folder in the directory at root again. Earlier builds have left them
-// open, and chmod -R or chown -R of an application's folder opens them. Only the node of the directory may call it.
-func Protect(root string) error {
+// open, and chmod -R opens them. If an application uses the directory, Protect also takes back those that chown -R
+// has given to the owner of root. Elsewhere, that owner is a node, and may be another one than the caller.
+func Protect(root string, ofApplication bool) error {
 	d, err := newDirectory(root, nil)
 	if err != nil {
 		return err
@@ -40,9 +41,13 @@ func Protect(root string) error {
 	if err := errors.Join(errTop, errNames); err != nil {
 		return d.wrap("protect", Folder, err)
 	}
+	application := unchanged
+	if ofApplication {
+		application = top.user
+	}
 	for _, name := range names {
 		if key := Folder + name + "/"; isPrivate(key) {
-			err = errors.Join(err, d.wrap("protect", key, w.last().makePrivate(name, top.user)))
+			err = errors.Join(err, d.wrap("protect", key, w.last().makePrivate(name, application)))
 		}
 	}
 	return err
@@ -63,10 +68,12 @@ func (f folder) makePrivate(name string, application int) error {
 		return err
 	}
 	givenAway := s.user == application && s.user != 0 && s.user != os.Geteuid()
-	if givenAway && CanGiveAway() {
+	takesBack := givenAway && CanGiveAway()
+	if takesBack {
 		err = unix.Fchownat(sub.fd(), "", os.Geteuid(), unchanged, unix.AT_EMPTY_PATH)
 	}
-	if s.mode.Perm()&^privateFolder.mode != 0 {
+	isOpen := s.mode.Perm()&^privateFolder.mode != 0
+	if isOpen || takesBack { // until the change of the owner, the application could still change the mode
 		err = errors.Join(err, optional(os.Chmod(safepath.Name(sub.File), privateFolder.mode)))
 	}
 	return err

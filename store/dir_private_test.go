@@ -1,12 +1,15 @@
 package store
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/integration/tier"
 )
@@ -47,7 +50,7 @@ func TestApplicationReadsOnlyMarkers(t *testing.T) {
 		if err := run(0, "sh", "-c", "chmod 755 . .. && "+change); err != nil {
 			t.Fatal(err)
 		}
-		if err := Protect(d.root); err != nil {
+		if err := Protect(d.root, true); err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range secretRecords {
@@ -63,12 +66,27 @@ func TestApplicationReadsOnlyMarkers(t *testing.T) {
 	}
 }
 
+func TestProtectLeavesAnotherNodeItsRecords(t *testing.T) {
+	tier.System(t)
+	const otherNode = 34
+	d := directoryWithRecords(t)
+	if err := exec.Command("chown", "-R", fmt.Sprint(otherNode), d.root).Run(); err != nil {
+		t.Fatal(err)
+	}
+	if err := Protect(d.root, false); err != nil {
+		t.Fatal(err)
+	}
+	if s := check(statx(unix.AT_FDCWD, filepath.Join(d.root, Leases), 0)); s.user != otherNode {
+		t.Errorf("the leases belong to the user %d, expected %d", s.user, otherNode)
+	}
+}
+
 func TestProtectFollowsNoLink(t *testing.T) {
 	d, outside := directoryWithRecords(t), t.TempDir()
 	if os.Chmod(outside, 0o755) != nil || os.Symlink(outside, filepath.Join(d.root, Folder, "trash")) != nil {
 		t.Fatal("no link was made")
 	}
-	if err := Protect(d.root); err != nil || modeOf(t, outside) != 0o755 {
+	if err := Protect(d.root, true); err != nil || modeOf(t, outside) != 0o755 {
 		t.Errorf("the target of a link has the mode %v: %v", modeOf(t, outside), err)
 	}
 }

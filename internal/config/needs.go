@@ -156,7 +156,7 @@ func (r *settingsReader) planMoves(service policy.ServiceID, dataset, site strin
 func (s *Settings) ApplicationFolders() (list []appfolder.Folder) {
 	for _, d := range s.Replication.Datasets {
 		for _, l := range d.Stores() {
-			if path := s.Replication.LocalDirectory(l); path != "" && d.StoreAt(l.Site) == l.Name && s.usesAt(d, policy.SiteID(l.Site)) {
+			if path := s.Replication.LocalDirectory(l); path != "" && s.isOfApplication(d, l) {
 				list = append(list, appfolder.Folder{Dataset: d.Name, Site: l.Site, Path: path})
 			}
 		}
@@ -165,18 +165,24 @@ func (s *Settings) ApplicationFolders() (list []appfolder.Folder) {
 }
 
 // LocalStores returns the directories on this node that are stores of copies.
-func (s *Settings) LocalStores() (dirs []string) {
+func (s *Settings) LocalStores() appfolder.Stores {
+	stores := appfolder.Stores{}
 	for _, d := range s.Replication.Datasets {
 		if d.Points != nil { // its source may be the store of another node, and a backup never changes it
 			continue
 		}
 		for _, l := range d.Stores() {
-			if s.Replication.LocalDirectory(l) != "" && !slices.Contains(dirs, l.Dir) {
-				dirs = append(dirs, l.Dir)
+			if s.Replication.LocalDirectory(l) != "" {
+				stores[l.Dir] = stores[l.Dir] || s.isOfApplication(d, l)
 			}
 		}
 	}
-	return dirs
+	return stores
+}
+
+// isOfApplication reports whether an application uses a store of a dataset, or would after a failover.
+func (s *Settings) isOfApplication(d replication.Dataset, l replication.Location) bool {
+	return d.StoreAt(l.Site) == l.Name && s.usesAt(d, policy.SiteID(l.Site))
 }
 
 // usesAt reports whether a service or a plan can make a site the source of a dataset.

@@ -15,18 +15,21 @@ const (
 	inspectedEntries = 1000
 )
 
+// Stores has the directories of the stores on a node, and whether an application uses each.
+type Stores map[string]bool
+
 // Watcher inspects the folders of a node again and again, and keeps the records in its stores private.
 type Watcher struct {
 	Node string
 
 	mu      sync.Mutex // guards the fields below
 	folders []Folder
-	stores  []string
+	stores  Stores
 	states  States
 }
 
 // Set replaces the folders and the directories of the stores, from the next inspection on.
-func (w *Watcher) Set(folders []Folder, stores []string) {
+func (w *Watcher) Set(folders []Folder, stores Stores) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.folders, w.stores = folders, stores
@@ -45,8 +48,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 		w.mu.Lock()
 		folders, stores := w.folders, w.stores
 		w.mu.Unlock()
-		for _, dir := range stores {
-			_ = store.Protect(dir) // a node that may not change its records can't write new ones either
+		for dir, ofApplication := range stores {
+			_ = store.Protect(dir, ofApplication) // it may be read-only, or of another user
 		}
 		var states States
 		for _, f := range folders {

@@ -16,7 +16,7 @@ func TestWatcherClosesRecordsOfEarlierBuilds(t *testing.T) {
 		t.Fatal("no folder was made")
 	}
 	var w Watcher
-	w.Set(nil, []string{dir})
+	w.Set(nil, Stores{dir: false})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that it runs once
 	_ = w.Run(ctx)
