@@ -42,15 +42,31 @@ func (w *Watcher) States() States {
 	return w.states
 }
 
-// Run inspects the folders until ctx ends. It can hang with their file system.
+// Run inspects the folders and protects the stores until ctx ends. It can hang with their file systems.
 func (w *Watcher) Run(ctx context.Context) error {
+	both, ctx := supervise.WithContext(ctx) // a store that hangs must not stop the inspections
+	both.Go(func() error { return w.protect(ctx) })
+	both.Go(func() error { return w.inspect(ctx) })
+	return both.Wait()
+}
+
+func (w *Watcher) protect(ctx context.Context) error {
 	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
 		w.mu.Lock()
-		folders, stores := w.folders, w.stores
+		stores := w.stores
 		w.mu.Unlock()
 		for dir, ofApplication := range stores {
 			_ = store.Protect(dir, ofApplication) // it may be read-only, or of another user
 		}
+	}
+	return nil
+}
+
+func (w *Watcher) inspect(ctx context.Context) error {
+	for ok := true; ok; ok = supervise.Sleep(ctx, inspectEvery) {
+		w.mu.Lock()
+		folders := w.folders
+		w.mu.Unlock()
 		var states States
 		for _, f := range folders {
 			if s, _, err := Inspect(ctx, f, inspectedEntries); err == nil { // otherwise the copy fails too, with an alarm
