@@ -184,7 +184,7 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 
 // openConnections says that a new answer does not move the clients that are connected.
 func (p *page) openConnections() {
-	p.linef("%s open connections stay at the former site. To move them, restart the application there.", p.paint(yellow, "note:"))
+	p.linef("%s if the application still runs at the former site, restart it: open connections stay there.", p.paint(yellow, "note:"))
 }
 
 // approval prints the statements that an operator must confirm before an order, and its role if operate is too low.

@@ -69,7 +69,7 @@ func TestDrainAcceptsAPrefix(t *testing.T) {
 }
 
 func TestMovesNameOpenConnections(t *testing.T) {
-	const note = "note: open connections stay at the former site. To move them, restart the application there.\n"
+	const note = "note: if the application still runs at the former site, restart it: open connections stay there.\n"
 	res := api.OrderResult{DryRun: true, Preview: policy.Preview{Names: []policy.PreviewName{{Name: "www.", Before: "a", After: "b", Changed: true}}}}
 	wantPage(t, "www.  a  →  b\n"+note+"Dry run. Nothing was changed.\n", func(p *page) {
 		p.orderResult(api.OrderRequest{Kind: policy.KindDrain, Key: "site/city-a"}, res)
