@@ -185,11 +185,10 @@ func (s *screen) missingFiles(sites []policy.SiteID) (text string) {
 	for _, site := range sites {
 		var names, unturned []string
 		var times []time.Time
-		drained := s.siteState(*s.site(site)) == SiteDrained // a drain copies the files first
 		for _, d := range s.datasets {
 			if since, awaited := d.Awaited[site]; awaited {
 				names, times = append(names, d.Dataset), append(times, since)
-			} else if s.leftBehind(d, site) && !drained {
+			} else if s.leftBehind(d, site) {
 				unturned = append(unturned, d.Dataset)
 			}
 		}
