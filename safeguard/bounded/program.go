@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -129,12 +132,28 @@ func (p Program) run(ctx context.Context, stdout, stderr io.Writer) error {
 func killWithDescendants(program int) {
 	_ = unix.Kill(-program, unix.SIGSTOP) // a dead process would lose its children to init
 	session, _ := unix.Getsid(program)
-	for _, p := range withDescendants(program) {
-		if p.pid == p.group && p.session == session {
-			_ = unix.Kill(-p.group, unix.SIGKILL)
+	for _, pid := range descendants(program) {
+		group, _ := unix.Getpgid(pid)
+		if own, _ := unix.Getsid(pid); group == pid && own == session {
+			_ = unix.Kill(-group, unix.SIGKILL)
 		}
 	}
-	_ = unix.Kill(-program, unix.SIGKILL) // even if /proc hides it
+	_ = unix.Kill(-program, unix.SIGKILL)
+}
+
+// descendants returns those of a process that this user may see. It reads no other processes, because a
+// health check waits for it. See proc_tid_children(5).
+func descendants(pid int) (found []int) {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // the pattern is valid
+	for _, file := range files {
+		text, _ := os.ReadFile(file) // it may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			if child, err := strconv.Atoi(field); err == nil {
+				found = append(append(found, child), descendants(child)...)
+			}
+		}
+	}
+	return found
 }
 
 // excerpt keeps the beginning and the end of the output.
