@@ -163,7 +163,7 @@ type ServiceStatus struct {
 	Service     ServiceID   `json:"service"`
 	Steer       Steering    `json:"steer"`
 	ActiveMetro MetroID     `json:"active_metro"`
-	ChosenSite  SiteID      `json:"chosen_site,omitempty"` // in the order for the active metro, if a run gave it
+	ChosenSite  SiteID      `json:"chosen_site,omitempty"` // by a run, until it fails or an operator returns the service
 	Epoch       Stamp       `json:"epoch,omitzero"`        // zero before the first order for the active metro
 	MovedBy     OrderOrigin `json:"moved_by,omitzero"`
 	Move        uint64      `json:"move"`           // number of the newest move

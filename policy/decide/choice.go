@@ -112,21 +112,43 @@ func (s *State) checkReadmissions(in *serviceInfo, b bound, c chain, views []end
 	}
 }
 
-// markChosen marks the endpoints of a failover service at the site that a run chose. It marks none after
-// an operator has returned the service to another site, or while all of them are out after a failure.
+// markChosen marks the endpoints of a failover service at the site that a run chose.
 func (s *State) markChosen(in *serviceInfo, b bound, c chain, views []endpointView) {
-	site, known := s.ix.siteOf[b.site]
-	order := s.orders.returns[in.ID]
-	if returned := order.to != b.site && order.stamp.Compare(b.stamp) > 0; !known || returned || in.Steer != policy.Failover {
+	chosen := s.chosenSite(in, b, c)
+	if chosen == "" || in.Steer != policy.Failover {
 		return
 	}
-	holds := false
 	for e := range views {
-		holds = holds || in.eps[e].inSite(site) && (views[e].inSet || c.history(in.eps[e].ID).Left.IsZero())
+		views[e].chosen = in.eps[e].inSite(s.ix.siteOf[chosen])
 	}
-	for e := range views {
-		views[e].chosen = holds && in.eps[e].inSite(site)
+}
+
+// chosenSite returns the site that a run chose for a service, or "". The choice has ended after an operator
+// has returned the service to another site, or while all endpoints of the site are out after a failure.
+func (s *State) chosenSite(in *serviceInfo, b bound, c chain) policy.SiteID {
+	site, known := s.ix.siteOf[b.site]
+	order := s.orders.returns[in.ID]
+	returned := order.to != b.site && order.stamp.Compare(b.stamp) > 0
+	if !known || returned {
+		return ""
 	}
+	for e := range in.eps {
+		ep := &in.eps[e]
+		inSet := c.move != nil && slices.Contains(c.move.Set, ep.ID)
+		if ep.inSite(site) && (inSet || c.history(ep.ID).Left.IsZero()) {
+			return b.site
+		}
+	}
+	return ""
+}
+
+// currentChoice returns the chosenSite of the active metro. Only the moves since its order can have ended the choice.
+func (s *State) currentChoice(svc int) policy.SiteID {
+	b, c := s.mainBound(s.orders, svc), s.svcs[svc].main
+	if c.move != nil && c.move.Epoch != b.stamp {
+		c = chain{}
+	}
+	return s.chosenSite(&s.ix.services[svc], b, c)
 }
 
 // viewEndpoint sets the bound, eligibility and health of v. A shared VIP is up if it is up at one

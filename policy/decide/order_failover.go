@@ -128,12 +128,12 @@ func (s *State) checkMetro(metro policy.MetroID) error {
 }
 
 // failoverObstacle returns the reason why a service can't fail over to a metro, or "". A run can
-// choose another site in the active metro.
+// choose a site in the active metro, unless that is still chosen.
 func (s *State) failoverObstacle(svc int, metro policy.MetroID, chosen policy.SiteID) string {
 	if f := s.ix.services[svc].Follows; f.Database != "" {
 		return fmt.Sprintf("it %s, so a plan must move that database", f)
 	}
-	if b := s.mainBound(s.orders, svc); b.metro == metro && (chosen == "" || chosen == b.site) {
+	if b := s.mainBound(s.orders, svc); b.metro == metro && (chosen == "" || chosen == s.currentChoice(svc)) {
 		return fmt.Sprintf("%s is already its active metro", metro)
 	}
 	for _, ep := range s.ix.services[svc].eps {

@@ -129,7 +129,7 @@ func (s *State) serviceStatus(svc int) policy.ServiceStatus {
 	b, c := s.mainBound(s.orders, svc), s.svcs[svc].main
 	views := s.viewEndpoints(svc, b, c)
 	st := policy.ServiceStatus{
-		Service: in.ID, Steer: in.Steer, ActiveMetro: b.metro, ChosenSite: b.site, Epoch: b.stamp,
+		Service: in.ID, Steer: in.Steer, ActiveMetro: b.metro, ChosenSite: s.currentChoice(svc), Epoch: b.stamp,
 		Endpoints: s.endpointStatus(in, b, c, views), Waiting: in.waitingAmong(views), Plan: in.Plan, Follows: b.role.status(),
 	}
 	if e, ok := s.entries[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(in.ID)}]; ok && e.Stamp == b.stamp {
