@@ -69,7 +69,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 		}
 	}
 	beside := s.describe(status, s.besideTarget)
-	if !s.waited(StepRedirect, status.Now) { // the regular checks may not have found the target up yet
+	if !s.waitedFor(s.targetTimeout(), StepRedirect, status.Now) { // the regular checks may not have found the target up yet
 		late = append(late, beside...)
 	}
 	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind), len(status.Members), s.answers(status))
@@ -156,14 +156,26 @@ func (s redirectStep) describe(status policy.Status, match func(policy.ServiceSt
 }
 
 // redirectTimeout limits the wait for exposed nodes, so that an intruder can't stop a run. It also limits
-// the wait for the target while another site of its metro serves the clients, and that of a rescue
-// for the last load balancers of a service. A run within a pair waits no longer for any node, because
-// the voters can't repair the pair meanwhile.
+// the wait of a rescue for the last load balancers of a service. A run within a pair waits no longer for
+// any node, because the voters can't repair the pair meanwhile.
 const redirectTimeout = 10 * time.Second
 
+// targetTimeout limits the wait for the target while another site of its metro serves the clients. After a restore of
+// served files, that site has the former ones, and their copy follows the service as soon as this step ends.
+func (x *execution) targetTimeout() time.Duration {
+	if x.plan.servedFiles() != nil {
+		return time.Minute
+	}
+	return redirectTimeout
+}
+
 func (x *execution) waited(step Step, now time.Time) bool {
+	return x.waitedFor(redirectTimeout, step, now)
+}
+
+func (x *execution) waitedFor(limit time.Duration, step Step, now time.Time) bool {
 	r := x.run.record(step)
-	return r != nil && now.Sub(r.Started) >= redirectTimeout
+	return r != nil && now.Sub(r.Started) >= limit
 }
 
 // otherAnswers describes the services that are not answered with the target, or only by an override.

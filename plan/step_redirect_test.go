@@ -10,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // TestRedirectTheRest continues after an owner has failed between the orders for two services.
@@ -107,6 +108,25 @@ func TestEvidenceNamesTheAnswers(t *testing.T) {
 		}
 		if c.Text != tt.want || c.Met != strings.HasPrefix(tt.want, "1 of 2") {
 			t.Errorf("found %+v, expected %q", c, tt.want)
+		}
+	}
+}
+
+// TestRedirectWaitsForRestoredFiles does not end at a site with the former files only because the regular checks are slow.
+func TestRedirectWaitsForRestoredFiles(t *testing.T) {
+	began := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
+	files := replication.Dataset{Name: "uploads", Service: "shop"}
+	backup := replication.Dataset{Name: "uploads-backup", Points: &replication.Points{Copy: &files}}
+	repair := Plan{From: allSites[:2], To: "city-a", Services: []policy.ServiceID{"shop"}, Restorable: []replication.Dataset{backup}}
+	for waited, met := range map[time.Duration]bool{redirectTimeout: false, time.Minute: true} {
+		status := policy.Status{Now: began.Add(waited), Services: []policy.ServiceStatus{answeredWith("shop", "city-b")}}
+		status.Services[0].ChosenSite = "city-a"
+		x := execution{
+			plan: repair, run: &Run{To: "city-a", Steps: []StepRecord{{Step: StepRedirect, Started: began}}},
+			cluster: Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }},
+		}
+		if c := x.step(StepRedirect).check(t.Context()); c.Met != met {
+			t.Errorf("after %v: found %+v", waited, c)
 		}
 	}
 }
