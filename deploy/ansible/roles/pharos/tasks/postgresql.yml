@@ -30,11 +30,12 @@
       host all,replication all {{ address }}/{{ 128 if ':' in address else 32 }} scram-sha-256
       {% endfor %}
 
+# A rebuild only starts the unit. A place for restores needs a rule of its own.
 - name: Let rebuilds start the server in its unit
   ansible.builtin.shell:
     cmd: |
       set -eo pipefail
-      sed 's/@15-main/@{{ pharos_version.stdout }}-main/' /usr/share/pharos/deploy/50-pharos-restore.rules |
+      sed 's/@15-main/@{{ pharos_version.stdout }}-main/; s/, "stop"//' /usr/share/pharos/deploy/50-pharos-restore.rules |
         install -D -m 644 /dev/stdin /etc/polkit-1/rules.d/50-pharos-rebuild.rules
     executable: /bin/bash
     creates: /etc/polkit-1/rules.d/50-pharos-rebuild.rules
