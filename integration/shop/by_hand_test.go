@@ -32,6 +32,8 @@ func TestSetupByHand(t *testing.T) {
 		return r.followWithCustomer(i, printed)
 	})
 	r.checkOrders(t)
+	// That server has been rebuilt. Outside of its unit, a restore in place could not stop it.
+	r.must(r.pasteOn([]string{"city-a"}, "systemctl is-active postgresql@15-main"))
 	for _, s := range r.sites {
 		files := slices.DeleteFunc(r.filesWith(s, r.secrets(s)...), func(f string) bool { return slices.Contains(secretsOfDebian, f) })
 		if expected := map[string]int{"city-a": 7, "city-b": 7, "remote": 8}[s.name]; len(files) != expected {
