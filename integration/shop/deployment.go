@@ -244,12 +244,12 @@ func withKey(config []byte, node, printed string) []byte {
 	return regexp.MustCompile(`(`+node+`: .*public_key: ")[^"]*`).ReplaceAll(config, []byte("${1}"+key))
 }
 
-// installPharos returns a script that does the same as docs/install.md. The node has a disk of its own.
-func (d *deployment) installPharos(volatile bool) string {
+// installPharos returns a script that does the same as docs/install.md. disk is a script that mounts the disk of the node.
+func (d *deployment) installPharos(disk string) string {
 	return `
 		id pharos || useradd --system --user-group --home-dir /var/lib/pharos --shell /usr/sbin/nologin pharos
 		mkdir -p /var/lib/pharos /etc/pharos
-		` + newDisk(nodeDisk, volatile) + `
+		` + disk + `
 		install -d -m 750 -o pharos -g pharos /var/lib/pharos ` + secondFolder + `
 		install -m 644 ` + d.lab.Dir() + `/deploy/pharos.service /etc/systemd/system/
 		install -m 644 /etc/systemd/system/pharos{,-replicate}.service
@@ -260,7 +260,7 @@ func (d *deployment) installPharos(volatile bool) string {
 // installEdge installs Pharos and the application, whose store has a disk of its own. It returns the
 // lines with the public keys of its nodes.
 func (d *deployment) installEdge(s *site) (key string, err error) {
-	_, err = run(s.edge, d.installPharos(d.volatile)+newDisk("/srv", false))
+	_, err = run(s.edge, d.installPharos(newDisk(nodeDisk, d.volatile))+newDisk("/srv", false))
 	if err == nil && unix.Setxattr(s.edge.Path("/srv"), "user.test", nil, 0) != nil { // tmpfs before Linux 6.6
 		_, err = run(s.edge, `install -d -m 777 /srv/metadata; sed -i '1a export VGW_META_SIDECAR=/srv/metadata' --follow-symlinks /usr/local/bin/systemctl`)
 	}

@@ -45,10 +45,14 @@ func (d *deployment) installRestorers() error {
 	file := filepath.Join(d.lab.Dir(), "examples/shop/restores.yaml")
 	config, err := os.ReadFile(file)
 	printed := make([]string, len(sites))
+	disk := newDisk(nodeDisk, false)
+	if d.volatile { // a mount inside the disk of the database would keep loseUnsynced from unmounting that
+		disk = ""
+	}
 	err = errors.Join(err, d.forSites(sites, func(s *site) (err error) {
 		s.restorer = s.database.Name() + "1"
 		// There is no service manager that could start the server as root.
-		printed[slices.Index(sites, s)], err = run(s.database, d.installPharos(false)+`mount --bind /usr/local/bin/systemctl /usr/bin/systemctl
+		printed[slices.Index(sites, s)], err = run(s.database, d.installPharos(disk)+`mount --bind /usr/local/bin/systemctl /usr/bin/systemctl
 			touch /var/log/mariadb.log; chmod 666 /var/log/mariadb.log
 			`+d.script(s, "restoring host"))
 		return errors.Join(err, d.step(s.edge, s, "restoring edge"))
