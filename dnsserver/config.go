@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"runtime"
+	"syscall"
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
@@ -61,11 +63,21 @@ const (
 // cores is how many the process may use; lendP has not changed it yet.
 var cores = runtime.GOMAXPROCS(0)
 
+// shareOfOpenFiles returns the number of file descriptors that TCP clients may occupy. The other
+// half stays free: without descriptors no health check runs, and the answers would freeze.
+func shareOfOpenFiles() int {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return math.MaxInt
+	}
+	return int(min(limit.Cur/2, math.MaxInt32))
+}
+
 // filled returns the configuration with its defaults, or an error if a setting is invalid.
 func (c Config) filled() (Config, error) {
 	c.Threads = cmp.Or(c.Threads, cores)
 	c.EDNSSize = cmp.Or(c.EDNSSize, defaultEDNSSize)
-	c.TCP.MaxConns = cmp.Or(c.TCP.MaxConns, 1024)
+	c.TCP.MaxConns = min(cmp.Or(c.TCP.MaxConns, 1024), shareOfOpenFiles())
 	c.TCP.MaxPerSource = cmp.Or(c.TCP.MaxPerSource, 64)
 	c.TCP.Idle = cmp.Or(c.TCP.Idle, 10*time.Second)
 	c.RateLimit.Responses = cmp.Or(c.RateLimit.Responses, defaultResponses)

@@ -150,6 +150,38 @@ func TestTCPGarbage(t *testing.T) {
 	}
 }
 
+// Clients must leave file descriptors for the health checks, the gossip and the API.
+func TestTCPClientsGetHalfOfTheOpenFiles(t *testing.T) {
+	const openFiles = 200
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: openFiles, Max: limit.Max}); err != nil {
+		t.Fatal(err)
+	}
+	s := serve(t, Config{Listen: loopback[:1], TCP: TCPConfig{MaxPerSource: openFiles, Idle: time.Hour}}, smallData(t))
+	// The clients of this test need descriptors too.
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	var clients []net.Conn
+	for range openFiles/2 + 1 {
+		c, err := net.Dial("tcp", s.Addrs()[0].String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		clients = append(clients, c)
+	}
+	if err := clients[0].SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	if !closedByPeer(clients[0]) {
+		t.Error("the longest idle connection is still open")
+	}
+}
+
 func TestTCPLimits(t *testing.T) {
 	s := serve(t, Config{Listen: loopback[:1], TCP: TCPConfig{MaxConns: 3, MaxPerSource: 2}}, smallData(t))
 	from := func(ip string) net.Conn {
