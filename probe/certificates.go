@@ -25,8 +25,9 @@ const (
 
 // presented has the recent certificates of a target. The last ones stay while it presents none.
 type presented struct {
-	mu   sync.Mutex
-	seen map[policy.Certificate]time.Time
+	mu    sync.Mutex
+	seen  map[policy.Certificate]time.Time
+	hosts map[tlsHost]hostState
 }
 
 // note records the chain of a connection, and forgets the certificates that it has replaced.
@@ -34,6 +35,7 @@ func (p *presented) note(chain []*x509.Certificate, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.seen, func(_ policy.Certificate, at time.Time) bool { return now.Sub(at) > forgetAfter })
+	maps.DeleteFunc(p.hosts, func(_ tlsHost, h hostState) bool { return now.Sub(h.checked) > forgetAfter })
 	if p.seen == nil && len(chain) > 0 {
 		p.seen = map[policy.Certificate]time.Time{}
 	}
@@ -45,23 +47,38 @@ func (p *presented) note(chain []*x509.Certificate, now time.Time) {
 	}
 }
 
-// noteHandshake records the chain of a stream, or else the chain that its handshake has rejected.
-func (p *presented) noteHandshake(stream io.ReadWriter, err error) {
-	var chain []*x509.Certificate
+// noteHandshake records the certificates of a check's connection.
+func (p *presented) noteHandshake(route tlsRoute, stream io.ReadWriter, err error) {
+	chain := handshakeChain(stream, err)
+	if len(chain) == 0 {
+		return
+	}
+	now := time.Now()
+	if err == nil {
+		p.noteHost(route, chain[0], now) // first, or note would forget the host after a long interval
+	}
+	p.note(chain, now)
+}
+
+// handshakeChain returns the chain of a stream, or else the chain that its handshake has rejected.
+func handshakeChain(stream io.ReadWriter, err error) []*x509.Certificate {
 	if rejected, is := errors.AsType[*tls.CertificateVerificationError](err); is {
-		chain = rejected.UnverifiedCertificates
-	} else if client, is := stream.(*tls.Conn); is {
-		chain = chainOf(client.ConnectionState())
+		return rejected.UnverifiedCertificates
 	}
-	if len(chain) > 0 {
-		p.note(chain, time.Now())
+	if client, is := stream.(*tls.Conn); is {
+		return chainOf(client.ConnectionState())
 	}
+	return nil
 }
 
 func (p *presented) list() []policy.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Collect(maps.Keys(p.seen))
+	list := slices.Collect(maps.Keys(p.seen))
+	for _, h := range p.hosts {
+		list = append(list, h.second...)
+	}
+	return list
 }
 
 // chainOf returns the verified chain that lasts longest, so a cross-signed certificate that nobody

@@ -5,7 +5,7 @@
 // demand, and makes up to three concurrent attempts (attempt.go): the first answer decides it.
 // Checks of a target never overlap, and a hanging check delays no other. The kinds of check are in
 // http.go, tcp.go, icmp.go, dns.go and exec.go. redirect.go keeps checks from asking for the names
-// that Pharos answers.
+// that Pharos answers. keytypes.go asks servers for the certificates that the checks do not get.
 //
 // Run owns every goroutine, socket and child process, and none outlives it.
 package probe

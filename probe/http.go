@@ -69,6 +69,7 @@ type hop struct {
 type httpConn struct {
 	*conn
 	stream io.ReadWriter // with TLS or without
+	route  tlsRoute
 	until  time.Time
 }
 
@@ -299,11 +300,11 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	fresh := &httpConn{conn: socket, stream: socket, until: time.Now().Add(keepFor/2 + rand.N(keepFor/2))}
+	fresh := &httpConn{conn: socket, stream: socket, route: tlsRoute{h.addr, proxy, config}, until: time.Now().Add(keepFor/2 + rand.N(keepFor/2))}
 	if h.url.Scheme == "https" {
 		fresh.stream, err = socket.secure(config)
 		if err != nil {
-			c.noteCertificates(h, nil, err)
+			c.noteCertificates(h, fresh, err)
 			socket.drop()
 			return nil, err
 		}
@@ -312,9 +313,9 @@ func (c *httpChecker) open(ctx context.Context, h *hop) (*httpConn, error) {
 }
 
 // noteCertificates records the certificates of a connection, unless it leads to another server.
-func (c *httpChecker) noteCertificates(h *hop, stream io.ReadWriter, err error) {
+func (c *httpChecker) noteCertificates(h *hop, conn *httpConn, err error) {
 	if !h.elsewhere {
-		c.tls.presented.noteHandshake(stream, err)
+		c.tls.presented.noteHandshake(conn.route, conn.stream, err)
 	}
 }
 
@@ -338,7 +339,7 @@ func (c *httpChecker) take() *httpConn {
 // the attempt, is kept or dropped after it. started says that something was
 // answered.
 func (c *httpChecker) exchange(conn *httpConn, h *hop) (a answer, started bool, err error) {
-	c.noteCertificates(h, conn.stream, nil) // each time, so that those of a kept connection stay
+	c.noteCertificates(h, conn, nil) // each time, so that those of a kept connection stay
 	r := newAnswerReader(conn.stream)
 	defer r.free()
 	if _, err = conn.stream.Write(h.request); err == nil {

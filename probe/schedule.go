@@ -315,6 +315,7 @@ func (p *Prober) Run(ctx context.Context) error {
 	p.place(slices.Collect(maps.Values(p.targets)))
 	p.mu.Unlock()
 	p.wg.Go(func() { p.files.keepFresh(ctx) }) // apart, because a slow disk must not delay checks
+	p.wg.Go(func() { p.watchSecondCertificates(ctx) })
 
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -63,7 +63,7 @@ func (c *tcpChecker) attempt(ctx context.Context, _ int) result {
 	var stream io.ReadWriter = socket
 	if config != nil {
 		stream, err = socket.secure(config)
-		c.tls.presented.noteHandshake(stream, err)
+		c.tls.presented.noteHandshake(tlsRoute{c.addr, c.proxy, config}, stream, err)
 		if err != nil {
 			return judge(err, c.name)
 		}

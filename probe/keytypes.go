@@ -1,0 +1,168 @@
+package probe
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/policy"
+)
+
+// A server can have an RSA and an ECDSA certificate for one name, and chooses by the preferences of
+// the client. Go prefers RSA, but most clients prefer ECDSA, so the checks can miss the certificate
+// that customers get. A further handshake therefore asks for the other type of key.
+
+const (
+	askAgainAfter = time.Minute
+	// askSingleAgainAfter is long because a server with one certificate logs a failed handshake.
+	askSingleAgainAfter = 24 * time.Hour
+)
+
+// tlsRoute has the settings of a TLS connection to a target.
+type tlsRoute struct {
+	addr   netip.AddrPort
+	proxy  ProxyProtocol
+	config *tls.Config
+}
+
+// tlsHost identifies a virtual host of a target. Redirects can lead a check to several.
+type tlsHost struct {
+	addr netip.AddrPort
+	name string
+}
+
+func (r tlsRoute) host() tlsHost { return tlsHost{r.addr, r.config.ServerName} }
+
+// hostState holds the facts about the second certificate of a virtual host.
+type hostState struct {
+	route   tlsRoute
+	leaf    *x509.Certificate // that the last check has got
+	checked time.Time
+	second  []policy.Certificate // the chain for the other type of key; nil if there is none
+	due     time.Time            // of the next handshake for it
+}
+
+// noteHost records the successful handshake of a check.
+func (p *presented) noteHost(route tlsRoute, leaf *x509.Certificate, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h, known := p.hosts[route.host()]
+	if !known && len(p.hosts) >= maxCertificates {
+		return
+	}
+	if p.hosts == nil {
+		p.hosts = map[tlsHost]hostState{}
+	}
+	h.route, h.leaf, h.checked = route, leaf, now
+	p.hosts[route.host()] = h
+}
+
+// dueHosts returns the virtual hosts to ask for a second certificate.
+func (p *presented) dueHosts(now time.Time) []hostState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(p.hosts)), func(h hostState) bool {
+		// A dead server would delay the handshakes with the others.
+		return now.Before(h.due) || now.Sub(h.checked) > askAgainAfter
+	})
+}
+
+// noteSecond records the chain for the other type of key, which is nil if the server has none.
+func (p *presented) noteSecond(host tlsHost, chain []policy.Certificate, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	h, known := p.hosts[host]
+	if !known {
+		return
+	}
+	h.due = now.Add(askAgainAfter)
+	// A server that had a second certificate is asked once more: it may have been restarting.
+	if chain == nil && h.second == nil {
+		h.due = now.Add(askSingleAgainAfter)
+	}
+	h.second = chain
+	p.hosts[host] = h
+}
+
+// watchSecondCertificates asks the targets for their second certificates until ctx ends.
+func (p *Prober) watchSecondCertificates(ctx context.Context) {
+	ticker := time.NewTicker(refreshEvery)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		p.mu.Lock()
+		targets := slices.Collect(maps.Values(p.targets))
+		p.mu.Unlock()
+		for _, t := range targets {
+			if client := tlsClientOf(t.checker); client != nil && !p.isCut(t.ID) {
+				client.presented.askDueHosts(ctx, t.Timeout)
+			}
+		}
+	}
+}
+
+func (p *presented) askDueHosts(ctx context.Context, timeout time.Duration) {
+	for _, h := range p.dueHosts(time.Now()) {
+		if ctx.Err() != nil {
+			return
+		}
+		if chain, answered := h.askForSecond(ctx, timeout); answered {
+			p.noteSecond(h.route.host(), chain, time.Now())
+		}
+	}
+}
+
+// askForSecond returns the chain for the other type of key, or nil if the server has none.
+func (h hostState) askForSecond(ctx context.Context, timeout time.Duration) (second []policy.Certificate, answered bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	other := x509.RSA
+	if h.leaf.PublicKeyAlgorithm == x509.RSA {
+		other = x509.ECDSA
+	}
+	socket, err := dial(ctx, h.route.addr, h.route.proxy)
+	if err != nil {
+		return nil, false
+	}
+	defer socket.drop()
+	stream, err := socket.secure(onlyKeyType(h.route.config, other))
+	chain := handshakeChain(stream, err)
+	if len(chain) == 0 {
+		return nil, !timedOut(err)
+	}
+	// Without a second certificate, a server can fall back to that of another virtual host.
+	forHost := chain[0].VerifyHostname(h.route.config.ServerName) == nil
+	sameNames := len(h.leaf.DNSNames) > 0 && slices.Equal(chain[0].DNSNames, h.leaf.DNSNames)
+	if !forHost && !sameNames {
+		return nil, true
+	}
+	for _, c := range chain {
+		second = append(second, policy.CertificateOf(c))
+	}
+	second[0].Name += " (" + other.String() + ")" // the operator's tools may show the first one
+	return second, true
+}
+
+// onlyKeyType returns a configuration that accepts one type of key. It needs TLS 1.2, whose cipher
+// suites name that type: Go has no setting for the signature algorithms of TLS 1.3.
+func onlyKeyType(base *tls.Config, keyType x509.PublicKeyAlgorithm) *tls.Config {
+	config := base.Clone()
+	config.MaxVersion = tls.VersionTLS12
+	config.ClientSessionCache = nil
+	config.CipherSuites = nil
+	for _, suite := range tls.CipherSuites() {
+		if strings.HasPrefix(suite.Name, "TLS_ECDHE_"+keyType.String()+"_") {
+			config.CipherSuites = append(config.CipherSuites, suite.ID)
+		}
+	}
+	return config
+}
