@@ -27,6 +27,7 @@ const (
 type presented struct {
 	mu    sync.Mutex
 	seen  map[policy.Certificate]time.Time
+	noted time.Time // the newest chain
 	hosts map[tlsHost]hostState
 }
 
@@ -35,7 +36,7 @@ func (p *presented) note(chain []*x509.Certificate, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.seen, func(_ policy.Certificate, at time.Time) bool { return now.Sub(at) > forgetAfter })
-	maps.DeleteFunc(p.hosts, func(_ tlsHost, h hostState) bool { return now.Sub(h.checked) > forgetAfter })
+	p.noted = now
 	if p.seen == nil && len(chain) > 0 {
 		p.seen = map[policy.Certificate]time.Time{}
 	}
@@ -55,7 +56,7 @@ func (p *presented) noteHandshake(route tlsRoute, stream io.ReadWriter, err erro
 	}
 	now := time.Now()
 	if err == nil {
-		p.noteHost(route, chain[0], now) // first, or note would forget the host after a long interval
+		p.noteHost(route, chain[0], now)
 	}
 	p.note(chain, now)
 }

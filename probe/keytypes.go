@@ -45,6 +45,7 @@ type hostState struct {
 	checked time.Time
 	second  []policy.Certificate // the chain for the other type of key; nil if there is none
 	due     time.Time            // of the next handshake for it
+	refused bool                 // the last of these handshakes
 }
 
 // noteHost records the successful handshake of a check.
@@ -60,6 +61,13 @@ func (p *presented) noteHost(route tlsRoute, leaf *x509.Certificate, now time.Ti
 	}
 	h.route, h.leaf, h.checked = route, leaf, now
 	p.hosts[route.host()] = h
+}
+
+// forgetHosts removes the virtual hosts to which the checks no longer lead.
+func (p *presented) forgetHosts(interval time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.hosts, func(_ tlsHost, h hostState) bool { return p.noted.Sub(h.checked) > interval+forgetAfter })
 }
 
 // dueHosts returns the virtual hosts to ask for a second certificate.
@@ -81,12 +89,26 @@ func (p *presented) noteSecond(host tlsHost, chain []policy.Certificate, now tim
 		return
 	}
 	h.due = now.Add(askAgainAfter)
-	// A server that had a second certificate is asked once more: it may have been restarting.
-	if chain == nil && h.second == nil {
+	switch {
+	case chain != nil:
+		h.second = chain
+	case h.second == nil:
 		h.due = now.Add(askSingleAgainAfter)
+	case h.refused: // once can be an outage, but checks have succeeded since
+		h.second = nil
 	}
-	h.second = chain
+	h.refused = chain == nil
 	p.hosts[host] = h
+}
+
+// noteSilence postpones the next handshake with a virtual host that has not answered.
+func (p *presented) noteSilence(host tlsHost, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if h, known := p.hosts[host]; known {
+		h.due = now.Add(askAgainAfter)
+		p.hosts[host] = h
+	}
 }
 
 // watchSecondCertificates asks the targets for their second certificates until ctx ends.
@@ -98,27 +120,44 @@ func (p *Prober) watchSecondCertificates(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-		}
-		p.mu.Lock()
-		targets := slices.Collect(maps.Values(p.targets))
-		p.mu.Unlock()
-		for _, t := range targets {
-			if client := tlsClientOf(t.checker); client != nil && !p.isCut(t.ID) {
-				client.presented.askDueHosts(ctx, t.Timeout)
-			}
+			p.askTargets(ctx)
 		}
 	}
 }
 
-func (p *presented) askDueHosts(ctx context.Context, timeout time.Duration) {
-	for _, h := range p.dueHosts(time.Now()) {
-		if ctx.Err() != nil {
-			return
-		}
-		if chain, answered := h.askForSecond(ctx, timeout); answered {
-			p.noteSecond(h.route.host(), chain, time.Now())
+// askTargets makes the handshakes that are due, one at a time, so that they take little from the checks.
+func (p *Prober) askTargets(ctx context.Context) {
+	p.mu.Lock()
+	targets := slices.Collect(maps.Values(p.targets))
+	p.mu.Unlock()
+	for _, t := range targets {
+		if client := tlsClientOf(t.checker); client != nil {
+			p.askTarget(ctx, t, &client.presented)
 		}
 	}
+}
+
+func (p *Prober) askTarget(ctx context.Context, t *target, presented *presented) {
+	presented.forgetHosts(t.Interval)
+	for _, h := range presented.dueHosts(time.Now()) {
+		// A pass can take long, and a drill or a reload may have come since its start.
+		if ctx.Err() != nil || p.isCut(t.ID) || p.isGone(t) {
+			return
+		}
+		// TLS 1.2 needs one more round trip than the handshake of a check.
+		chain, answered := h.askForSecond(ctx, 2*t.Timeout)
+		if answered {
+			presented.noteSecond(h.route.host(), chain, time.Now())
+		} else {
+			presented.noteSilence(h.route.host(), time.Now())
+		}
+	}
+}
+
+func (p *Prober) isGone(t *target) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return t.gone
 }
 
 // askForSecond returns the chain for the other type of key, or nil if the server has none.

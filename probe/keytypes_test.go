@@ -2,12 +2,17 @@ package probe
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
@@ -77,7 +82,100 @@ func TestCertificatesOfBothKeyTypes(t *testing.T) {
 		"single: www.shop.example",
 	}
 	testkit.Until(t, "the second certificates", func() bool { return len(seen()) >= len(want) })
+	p.askTargets(t.Context()) // the pass may not have reached the servers with one certificate
 	if found := seen(); !slices.Equal(found, want) {
 		t.Errorf("found %q, expected %q", found, want)
+	}
+}
+
+// secondsWatch is a prober with one target, whose checks the test plays.
+type secondsWatch struct {
+	*Prober
+	presented *presented
+	server    netip.AddrPort
+	conns     atomic.Int32
+}
+
+func newSecondsWatch(t *testing.T, serve func(*secondsWatch, net.Conn)) *secondsWatch {
+	t.Helper()
+	w := &secondsWatch{Prober: New(Config{}, func(policy.Observation) {}, discard(), nil)}
+	port := listen(t, "tcp4", "127.0.0.1:0", func(c net.Conn) {
+		w.conns.Add(1)
+		serve(w, c)
+	})
+	w.server = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port)
+	target := tcpTarget(port, TCP{TLS: &TLS{SkipVerify: true}}).At(w.server.Addr())
+	target.ID, target.Interval, target.Timeout = "shop", 5*time.Minute, 500*time.Millisecond
+	w.Set([]Target{target})
+	w.presented = &tlsClientOf(w.targets["shop"].checker).presented
+	return w
+}
+
+// check notes a handshake for each name, as a check with redirects does.
+func (w *secondsWatch) check(at time.Time, names ...string) {
+	for _, name := range names {
+		leaf := &x509.Certificate{DNSNames: []string{name}}
+		w.presented.noteHost(tlsRoute{addr: w.server, config: &tls.Config{ServerName: name}}, leaf, at)
+		w.presented.note([]*x509.Certificate{leaf}, at)
+	}
+}
+
+func hangUp(_ *secondsWatch, c net.Conn) { _ = c.Close() }
+
+func TestSecondCertificateStays(t *testing.T) {
+	t.Parallel()
+	second := policy.Certificate{Name: "www (ECDSA)"}
+	earlier := time.Now().Add(-5 * time.Minute)
+	t.Run("between rare checks with a redirect", func(t *testing.T) {
+		w := newSecondsWatch(t, hangUp)
+		w.check(earlier, "shop", "www")
+		w.presented.noteSecond(tlsHost{w.server, "www"}, []policy.Certificate{second}, time.Now())
+		w.check(time.Now(), "shop", "www")
+		w.askTargets(t.Context())
+		if !slices.Contains(w.presented.list(), second) {
+			t.Error("it was forgotten")
+		}
+		w.check(time.Now().Add(10*time.Minute), "shop")
+		w.askTargets(t.Context())
+		if slices.Contains(w.presented.list(), second) {
+			t.Error("it has outlived the redirect")
+		}
+	})
+	t.Run("while a balancer has no servers", func(t *testing.T) {
+		w := newSecondsWatch(t, hangUp)
+		w.check(time.Now(), "www")
+		w.presented.noteSecond(tlsHost{w.server, "www"}, []policy.Certificate{second}, earlier)
+		w.askTargets(t.Context())
+		if !slices.Contains(w.presented.list(), second) {
+			t.Error("it was forgotten")
+		}
+		w.presented.noteSecond(tlsHost{w.server, "www"}, nil, time.Now())
+		if slices.Contains(w.presented.list(), second) {
+			t.Error("it has outlived two refusals")
+		}
+	})
+}
+
+func TestNoNeedlessHandshakesForSecondCertificates(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		serve func(*secondsWatch, net.Conn)
+		want  int32
+	}{
+		"refusing": {hangUp, 2},
+		"silent":   {func(_ *secondsWatch, c net.Conn) { _, _ = io.Copy(io.Discard, c) }, 2},
+		"cut":      {func(w *secondsWatch, c net.Conn) { w.Cut([]policy.TargetID{"shop"}); hangUp(w, c) }, 1},
+		"removed":  {func(w *secondsWatch, c net.Conn) { w.Set(nil); hangUp(w, c) }, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newSecondsWatch(t, tc.serve)
+			w.check(time.Now(), "shop", "www")
+			w.askTargets(t.Context())
+			w.askTargets(t.Context())
+			if found := w.conns.Load(); found != tc.want {
+				t.Errorf("found %d connections, expected %d", found, tc.want)
+			}
+		})
 	}
 }
