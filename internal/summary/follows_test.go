@@ -58,3 +58,34 @@ func TestRescueLeavesFollowersAlone(t *testing.T) {
 		t.Errorf("found %s, expected %s", got, want)
 	}
 }
+
+// Both cities are off, a run has promoted the member at remote, and no application listens there yet.
+func TestWorkingDatabaseIsNotDownWithoutQuorum(t *testing.T) {
+	writable := policy.Writes{State: policy.Writable, Sites: []policy.SiteID{"remote"}}
+	for name, tt := range map[string]struct {
+		published policy.HealthState
+		writes    policy.Writes
+		want      string
+	}{
+		"accepts writes":            {policy.Up, writable, "!s000 is down"},
+		"was down with quorum":      {policy.Down, writable, "!s000 is down"},
+		"is not measured":           {policy.Up, policy.Writes{State: policy.WritesUnknown}, "!s000 is down"},
+		"does not respond any more": {policy.Up, policy.Writes{State: policy.PrimarySilent, Sites: writable.Sites}, "s000 is down"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			st := threeSites(2)
+			for _, site := range st.Sites {
+				fail(&st, site.Site, "refused")
+			}
+			cutOff(&st, "city-a")
+			cutOff(&st, "city-b")
+			st = withFollower(st)
+			st.HasQuorum, st.Isolated = false, "none of its probes succeeds"
+			db := &st.Services[0]
+			db.ActiveMetro, db.Names[0].A, db.Endpoints[2].Health = "far", db.Endpoints[2].Addresses, tt.published
+			db.Follows.Primary, db.Follows.Sites = "remote", writable.Sites
+			own := NodeReport{Databases: []policy.DatabaseStatus{{Database: "orders", Writes: tt.writes}}}
+			wantOnScreen(t, screenOf(st, own), tt.want, "s001 is unreachable from here")
+		})
+	}
+}

@@ -306,16 +306,23 @@ func (v *view) cell(s *policy.ServiceStatus, ep *policy.EndpointStatus, site pol
 			c.Reason = t.Reason
 		}
 	}
-	if s.Follows != nil && health == policy.Down { // the member can be down although the checks succeed
+	// Without quorum, the published state of a member is frozen, but its measurements continue.
+	working := !v.decides() && v.writableAt(s.Follows, site)
+	unchecked := len(at.Targets) == 0
+	switch {
+	case working && unchecked:
+		health, c.Own = policy.Up, true
+	case s.Follows != nil && health == policy.Down && !working: // the member can be down although the checks succeed
 		c.Reason = cmp.Or(c.Reason, ep.Detail)
-	} else if !v.decides() {
+	case !v.decides():
 		t := decisiveTarget(at)
 		health, c.Own, c.Since, c.Reason = localHealth(t), true, cmp.Or(t.OwnSince, at.Since), cmp.Or(t.Reason, c.Reason)
 	}
 	if at.NoRoute != "" && localHealth(decisiveTarget(at)) != policy.Down { // a failed check says more
 		health, c.Own, c.Since, c.Reason, c.noRoute = policy.Down, false, at.Since, at.NoRoute, true
 	}
-	if health == policy.Unknown && v.allFail {
+	// The failed checks of other endpoints say nothing about an unchecked endpoint at a reachable site.
+	if health == policy.Unknown && v.allFail && !(unchecked && v.anyReachable(site)) {
 		health = policy.Down
 	}
 	c.healthy, c.failed = health == policy.Up, health == policy.Down

@@ -26,6 +26,14 @@ func (v *view) judged(d policy.DatabaseStatus) policy.DatabaseStatus {
 	return d
 }
 
+// writableAt reports whether the measurements show that the member at a site accepts writes. It is false if the
+// service follows no database.
+func (v *view) writableAt(follows *policy.FollowStatus, site policy.SiteID) bool {
+	return follows != nil && slices.ContainsFunc(v.databases, func(d policy.DatabaseStatus) bool {
+		return d.Database == follows.Database && d.Writes.State == policy.Writable && slices.Contains(d.Writes.Sites, site)
+	})
+}
+
 // addWrites makes the state of a service depend on its databases. That changes no answer: all sites use the same primary.
 func (v *view) addWrites(out *Service, s *policy.ServiceStatus) {
 	out.unanswered, out.BlockedBy = out.Level == policy.Critical, s.BlockedBy
