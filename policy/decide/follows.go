@@ -101,6 +101,15 @@ func (s *State) memberHealth(at endpointAtSite) (health policy.HealthState, sinc
 	return policy.Up, since, ""
 }
 
+// memberOutdated reports whether the database server behind an endpoint may have failed unnoticed: its site is
+// unreachable, and no node publishes roles without quorum.
+func (s *State) memberOutdated(at endpointAtSite) bool {
+	if at.database == "" || s.quorum {
+		return false
+	}
+	return slices.ContainsFunc(s.votingContacts(), func(c siteContact) bool { return c.site == at.site && !c.unreachableSince.IsZero() })
+}
+
 // roleWarnings lists the endpoints of an override whose members lack the role that a service follows.
 func (s *State) roleWarnings(svc int, v *override) (list []string) {
 	in, b := &s.ix.services[svc], s.mainBound(s.orders, svc)

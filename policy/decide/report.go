@@ -203,10 +203,15 @@ type checkResults struct {
 	bySite  []policy.EndpointSiteStatus
 	detail  string
 	noRoute string
+	// outdated reports that the state of a database member at the endpoint is only the last known one.
+	outdated bool
 }
 
 func (r *checkResults) copyTo(st *policy.EndpointStatus) {
 	st.Targets, st.BySite, st.Detail, st.NoRoute = r.targets, r.bySite, r.detail, r.noRoute
+	if r.outdated && st.Health == policy.Up {
+		st.Health, st.Since = policy.Unknown, time.Time{}
+	}
 }
 
 // resultsAt returns the check results of an endpoint at its sites.
@@ -247,7 +252,10 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 			r.noRoute = noRoute
 		}
 	}
-	if len(details) == 0 && sites[0].database != "" {
+	r.outdated = !slices.ContainsFunc(sites, func(at endpointAtSite) bool { return !s.memberOutdated(at) })
+	if len(details) == 0 && r.outdated {
+		details = append(details, "its site is unreachable, and there is no quorum")
+	} else if len(details) == 0 && sites[0].database != "" {
 		details = append(details, "no failure of its member is known")
 	}
 	r.detail = cmp.Or(strings.Join(slices.Compact(details), "; "), "not checked, counts as up")
