@@ -110,9 +110,3 @@ func (x *execution) newGuest(ctx context.Context, d replication.Dataset, all rec
 	hasRun := s.Guest.Booted || started || runs
 	return g, installed && hasRun
 }
-
-// startsAll reports whether an operator has skipped the step start. The machines then start without an order.
-func (r *Run) startsAll() bool {
-	s := r.record(StepStart)
-	return s != nil && s.Result == "skipped"
-}

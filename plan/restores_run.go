@@ -41,7 +41,7 @@ func (r *Run) RestoreTasks() (tasks []restorer.Task) {
 	}
 	for _, s := range r.Restores {
 		if s.chosen() {
-			start := s.isMachine() && (s.Guest.Start || r.startsAll())
+			start := s.isMachine() && (s.Guest.Start || r.startSkipped())
 			tasks = append(tasks, restorer.Task{Try: r.Planned(), Run: r.ID, Choice: s.Choice, Site: string(r.To), Install: r.installs(), Start: start, Paused: r.State == Paused})
 		}
 	}

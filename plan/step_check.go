@@ -114,7 +114,7 @@ func (s checkStep) obstacles(ctx context.Context, status policy.Status, resource
 		list = append(list, words.NewObstacle(fmt.Sprintf("%s is declared lost", s.run.To), fmt.Sprintf("run pharos site readmit %s --reason %s", s.run.To, s.run.quotedReason())).VitalIf(true))
 	}
 	list = slices.Concat(list, s.switchoverObstacles(status), resources.obstacles)
-	if s.run.Planned() && !resources.needed {
+	if s.run.Planned() && !resources.needed && !s.run.startSkipped() {
 		list = append(list, s.unhealthy(status)...)
 	}
 	if s.run.Planned() {
@@ -157,16 +157,16 @@ func (s checkStep) rejectedOrder(err error) words.Obstacle {
 
 // closedBalancers returns the reasons for which the step start would wait forever.
 func (s checkStep) closedBalancers(ctx context.Context) []words.Obstacle {
-	if len(s.work(StepStart).actions) > 0 {
+	if len(s.work(StepStart).actions) > 0 || s.run.startSkipped() {
 		return nil
 	}
 	refused, servesAll := s.tryBalancers(ctx)
-	remedy := "start that load balancer"
+	remedy := "start that load balancer. If it listens only after the move, give the plan hooks.start, and skip the step start"
 	if !s.run.Planned() {
 		if servesAll { // that is enough for a rescue
 			return nil
 		}
-		remedy += ", or the step start waits. If it needs its database to start, skip that step with pharos plan resume --skip"
+		remedy = "start that load balancer, or the step start waits. If it needs its database to start, skip that step with pharos plan resume --skip"
 	}
 	return words.Each(refused, func(text string) words.Obstacle { return words.NewObstacle(text, remedy) })
 }

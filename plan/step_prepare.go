@@ -86,6 +86,9 @@ func (s prepareStep) checkAgain(ctx context.Context) Condition {
 	if len(s.run.Restores) > 0 { // the step start comes later
 		return Condition{Met: true}
 	}
+	if s.run.startSkipped() { // a standby may listen only after the fence
+		return Condition{Met: true}
+	}
 	return unmet(words.Each(s.refusedBalancers(ctx), words.Plain), "", "")
 }
 

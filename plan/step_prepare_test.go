@@ -187,3 +187,29 @@ func TestLateCopyIsNoObstacle(t *testing.T) {
 		}
 	})
 }
+
+// TestStandbyThatDoesNotListen finishes a run whose application starts only after the promotion.
+func TestStandbyThatDoesNotListen(t *testing.T) {
+	for _, kind := range []Kind{Switchover, Failover} {
+		var waiting, ended Run
+		mute := func(w *world) { w.plan.Start.Exec[0] = "mute" } // the hook succeeds, but nothing listens
+		w := simulate(t, schedule{engine: database.MariaDB}, mute, func(ctx context.Context, w *world) {
+			waiting = w.follow(ctx, Request{Kind: kind}, func(r Run) bool { return r.Step == StepStart && r.State == Paused })
+			if err := w.console().Command(ctx, Command{Run: waiting.ID, Action: "skip", Author: "ann"}); err != nil {
+				t.Error(err)
+			}
+			ended = w.followUntil(ctx, waiting, func(r Run) bool { return r.State == Partial })
+		})
+		w.expect(t, recordTexts(waiting), "run pharos plan resume "+waiting.ID+" --skip, and start it after the step promote")
+		w.expect(t, recordTexts(ended), "start skipped", "promote ok", "verify ok")
+	}
+}
+
+func TestVerifyRecallsASkippedStart(t *testing.T) {
+	inRescue(t, func(ctx context.Context, _ *world, x *execution) {
+		x.run.record(StepStart).Result = "skipped"
+		if c := x.step(StepVerify).check(ctx); !strings.Contains(c.Text, "start the application now") {
+			t.Errorf("found %+v", c)
+		}
+	})
+}

@@ -35,7 +35,24 @@ func (s startStep) check(ctx context.Context) Condition {
 	if !balancers.Met && rescueHasWaited && servesAll {
 		balancers = balancers.tolerated()
 	}
+	if !balancers.Met && s.run.record(StepStart) != nil && !s.run.promoted() {
+		balancers = s.offerSkip(balancers.reasons)
+	}
 	return join(s.condition(), ": ", append(parts, balancers))
+}
+
+// offerSkip adds the next step for an application that can't listen before the promotion.
+func (s startStep) offerSkip(refused []words.Message) Condition {
+	refused[len(refused)-1].Remedy = fmt.Sprintf(
+		"if it listens only after the promotion, run pharos plan resume %s --skip, and start it after the step promote", s.run.ID)
+	return unmet(refused, "", "")
+}
+
+// startSkipped reports whether an operator has skipped the step start. No step before verify then waits for the
+// services at the target, and the machines start without an order.
+func (r *Run) startSkipped() bool {
+	s := r.record(StepStart)
+	return s != nil && s.Result == "skipped"
 }
 
 // Balancer is a load balancer. It works if any of its addresses accepts connections.

@@ -35,7 +35,7 @@ func (s verifyStep) check(ctx context.Context) Condition {
 	for i, err := range errs {
 		if err != nil {
 			id := s.plan.Services[i]
-			failed = append(failed, words.Message{Text: fmt.Sprintf("%s at %s: %v", id, s.run.To, err), Remedy: "see pharos status " + string(id)})
+			failed = append(failed, words.Message{Text: fmt.Sprintf("%s at %s: %v", id, s.run.To, err), Remedy: s.remedy(id)})
 			usable = usable && errors.Is(err, ErrPartlyHealthy)
 		}
 	}
@@ -44,4 +44,13 @@ func (s verifyStep) check(ctx context.Context) Condition {
 		health = health.tolerated()
 	}
 	return join(s.condition(), ": ", append(s.checkEach(ctx), health))
+}
+
+// remedy returns the next step for a service that fails at the target.
+func (s verifyStep) remedy(id policy.ServiceID) string {
+	status := "see pharos status " + string(id)
+	if s.run.startSkipped() { // the application may have exited without its database
+		return "the step start was skipped, so start the application now if it does not run, and " + status
+	}
+	return status
 }
