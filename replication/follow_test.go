@@ -288,3 +288,14 @@ func TestWhenTheDirectionFollows(t *testing.T) {
 		expect(Serving{"b", true}, false, "b")  // it was aborted
 	})
 }
+
+// A drain orders a run to the former source as soon as any node reports the reversal.
+func TestOrderJustAfterAReversal(t *testing.T) {
+	visit(t, func(t *testing.T, w *town) {
+		d, _ := w.r.config().Find("photos")
+		w.r.trust.learn(t.Context(), d, Direction{Source: "b", Since: time.Now().UTC()}, Direction{})
+		if _, err := w.r.OrderRun(t.Context(), "photos", "a", Orders{}); err != nil {
+			t.Error(err)
+		}
+	})
+}

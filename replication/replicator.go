@@ -234,7 +234,8 @@ func (r *Replicator) find(ctx context.Context, dataset, target string) ([]reache
 	if err != nil {
 		return nil, err
 	}
-	var now Direction
+	// A job that does not own its lease learns of a reversal only when it next reads that lease.
+	now, _ := r.trust.direction(ctx, d) // fails only while the node stops
 	all := make([]reached, len(d.Targets))
 	for i, t := range d.Targets {
 		all[i].job = running[d.Name+"/"+t.Name]
