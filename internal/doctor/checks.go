@@ -52,7 +52,7 @@ func (d *doctor) resolveTargets(ctx context.Context) (checks []check, findings [
 		l, known := lookups[t.Host]
 		if !known {
 			l = d.Settings.Hosts.Resolver.Resolve(ctx, t.Host)
-			lookups[t.Host], findings = l, append(findings, d.hostFinding(of.Site, l).of(t.Host+" at "+string(of.Site)))
+			lookups[t.Host], findings = l, append(findings, d.hostFinding(of, l).of(t.Host+" at "+string(of.Site)))
 		}
 		for _, a := range slices.Concat(l[0].Addresses, l[1].Addresses) {
 			checks = append(checks, check{t.At(a), of})
@@ -61,7 +61,7 @@ func (d *doctor) resolveTargets(ctx context.Context) (checks []check, findings [
 	return checks, findings
 }
 
-func (d *doctor) hostFinding(site policy.SiteID, l hosts.Lookup) Finding {
+func (d *doctor) hostFinding(of policy.Target, l hosts.Lookup) Finding {
 	found, ignored := len(l[0].Addresses)+len(l[1].Addresses), slices.Concat(l[0].Ignored, l[1].Ignored)
 	switch {
 	case len(ignored) > 0:
@@ -70,14 +70,26 @@ func (d *doctor) hostFinding(site policy.SiteID, l hosts.Lookup) Finding {
 		return passed("it has %d %s", found, words.Plural(found, "address", "addresses"))
 	case l[0].Err != nil:
 		return failed("it can't be resolved: "+l[0].Err.Error(), "repair the resolver, or set dns.resolvers")
-	case d.startedByPlan(site):
+	case d.startedByPlan(of):
 		return notTested("it has no address in DNS, but a plan starts the applications of this site", "rehearse the plan")
 	}
 	return failed("it has no address in DNS", "create the load balancer, or correct the key host")
 }
 
-func (d *doctor) startedByPlan(site policy.SiteID) bool {
-	return slices.ContainsFunc(d.Settings.Plans.Plans, func(p plan.Plan) bool { return p.To == site && len(p.Start.Exec) > 0 })
+// startedByPlan reports whether the hook of a plan starts a service with this target, or the site that requires it.
+func (d *doctor) startedByPlan(t policy.Target) bool {
+	var services []policy.ServiceID
+	for _, s := range d.Settings.Policy.Services {
+		for _, ep := range s.Endpoints {
+			if slices.ContainsFunc(ep.At, func(at policy.EndpointSite) bool { return slices.Contains(at.Targets, t.ID) }) {
+				services = append(services, s.ID)
+			}
+		}
+	}
+	return slices.ContainsFunc(d.Settings.Plans.Plans, func(p plan.Plan) bool {
+		moves := slices.ContainsFunc(services, func(id policy.ServiceID) bool { return slices.Contains(p.Services, id) })
+		return p.To == t.Site && len(p.Start.Exec) > 0 && (moves || len(services) == 0)
+	})
 }
 
 // observe returns the last result of each health check. As in a node, a check fails only after
@@ -137,7 +149,7 @@ func (d *doctor) checkFinding(c check, o policy.Observation, observed bool) Find
 		return failed(o.Reason, "run the program by hand to see what it waits for, or raise the timeout of the check")
 	case o.Outcome == policy.Timeout:
 		return failed(o.Reason, "let this host through the firewalls to that address, and check that it is up")
-	case d.startedByPlan(c.of.Site):
+	case d.startedByPlan(c.of):
 		return notTested(o.Reason+", but a plan starts the applications of this site", "rehearse the plan")
 	}
 	return failed(o.Reason, "start or repair the service there, or correct the check in the configuration")

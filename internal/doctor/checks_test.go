@@ -36,6 +36,10 @@ func TestHealthChecks(t *testing.T) {
 	in := f.load(text + "plans: {move: {from: [east], to: west, services: [shop], hooks: {start: {exec: [/bin/sh]}}}}")
 	expect(t, in, "checks", east, row{"... at west", NotTested, "..., but a plan starts the applications of this site", "rehearse the plan"})
 
+	unplanned := f.load(text + `  mail: {names: [mail.shop.example.], endpoints: [{site: east, address: 127.0.0.3}, {site: west, address: 127.0.0.4}]}
+plans: {move: {from: [east], to: west, services: [mail], hooks: {start: {exec: [/bin/sh]}}}}`)
+	expect(t, unplanned, "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."})
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
