@@ -16,14 +16,15 @@ import (
 )
 
 const (
-	linkRemedy   = "make each of those folders a dataset of its own, unless its files do not matter"
-	volumeRemedy = "make each volume a store with a dataset of its own, and exclude it from this one"
+	linkRemedy     = "make each of those folders a dataset of its own, unless its files do not matter"
+	volumeRemedy   = "make each volume a store with a dataset of its own, and exclude it from this one"
+	databaseRemedy = "keep that data in PostgreSQL or MariaDB, or exclude it, and back up a snapshot or a dump"
 )
 
 // systemFolders have no data of applications. Each host has its own, and packages link to them.
 var systemFolders = []string{"/usr", "/etc", "/lib", "/run", "/dev", "/proc", "/sys"}
 
-// contents warns of the links and volumes in the folders of datasets whose files would not reach another site.
+// contents warns of the links, volumes and embedded databases in the folders of datasets that would not reach another site.
 func (d *doctor) contents() {
 	all := d.datasets()
 	covered := sync.OnceValue(func() []string { // it runs within the time limit, because a file system can hang
@@ -34,9 +35,9 @@ func (d *doctor) contents() {
 		return folders
 	})
 	for _, ds := range all {
-		d.startAll("links of "+ds.Name, func(ctx context.Context) (findings []Finding) {
+		d.startAll("contents of "+ds.Name, func(ctx context.Context) (findings []Finding) {
 			for _, folder := range d.sourceFolders(ds) {
-				findings = append(findings, outsideLinks(ctx, ds, folder, covered())...)
+				findings = append(findings, unfitEntries(ctx, ds, folder, covered())...)
 			}
 			return findings
 		})
@@ -81,29 +82,46 @@ func realFolder(path string) (_ string, found bool) {
 	return safepath.RealPath(f), true
 }
 
-// outsideLinks returns a warning if links in a source lead to folders that are not covered. Such a link is often left
-// when a part of the data has moved to a larger disk.
-func outsideLinks(ctx context.Context, ds replication.Dataset, folder string, covered []string) (findings []Finding) {
+// unfitEntries warns of the entries of a source that its copies and backups can't carry.
+func unfitEntries(ctx context.Context, ds replication.Dataset, folder string, covered []string) (findings []Finding) {
 	top, err := safepath.OpenFolder(folder)
 	if err != nil {
 		return nil // the test of the source reports it
 	}
 	defer top.Close()
 	excludes := func(path string) bool { return path == store.Folder || ds.Exclude.Match(path) }
-	links, _ := safepath.Links(ctx, top, excludes) // a run reports the folders that it can't read
+	links, databases, _ := safepath.Find(ctx, top, excludes, isOfEmbeddedDatabase) // a run reports the folders that it can't read
+
+	// Such a link is often left when a part of the data has moved to a larger disk.
 	links = slices.DeleteFunc(links, func(link string) bool { return !leadsOutside(filepath.Join(folder, link), covered) })
-	slices.Sort(links)
 	if len(links) > 0 {
-		const shown = 3
 		count := fmt.Sprint(len(links), " ", words.Plural(len(links), "link to a folder", "links to folders"))
-		text := fmt.Sprintf("it has %s outside of all datasets, such as %s: copies and backups have only the link, and not the files",
-			count, words.And(links[:min(len(links), shown)]))
+		text := fmt.Sprintf("it has %s outside of all datasets, such as %s: copies and backups have only the link, and not the files", count, examples(links))
 		findings = append(findings, Finding{Result: Warning, Text: text, Remedy: linkRemedy})
+	}
+	hasSnapshot := ds.Points != nil && len(ds.Points.Pre) > 0
+	if len(databases) > 0 && !hasSnapshot {
+		text := fmt.Sprintf("it seems to have an embedded database, in %s: while that runs, its copies and backups can be damaged unnoticed", examples(databases))
+		findings = append(findings, Finding{Result: Warning, Text: text, Remedy: databaseRemedy})
 	}
 	if ctx.Err() != nil {
 		findings = append(findings, notTested("not all of its folders were read in time", "raise --timeout"))
 	}
 	return findings
+}
+
+// examples names the first paths.
+func examples(paths []string) string {
+	const shown = 3
+	slices.Sort(paths)
+	return words.And(paths[:min(len(paths), shown)])
+}
+
+// databaseEndings are those of the files of SQLite, LMDB, H2 and KahaDB.
+var databaseEndings = []string{".sqlite", ".sqlite3", "-wal", ".db-journal", "lock.mdb", ".mv.db", "db.redo"}
+
+func isOfEmbeddedDatabase(path string) bool {
+	return slices.ContainsFunc(databaseEndings, func(ending string) bool { return strings.HasSuffix(path, ending) })
 }
 
 // leadsOutside reports whether a link leads to a folder that is in none of the covered ones.

@@ -28,7 +28,22 @@ datasets: {files: {from: east, to: west/files/, exclude: [excluded]}, mail: {fro
 		row{"source of files", OK, "east can be listed", ""},
 		row{"source of mail", OK, "disk can be listed", ""},
 		row{"west", OK, "can be written: ...", ""},
-		row{"links of files", Warning, "it has 2 links to folders outside of all datasets, such as own/relative and videos: ...", linkRemedy})
+		row{"contents of files", Warning, "it has 2 links to folders outside of all datasets, such as own/relative and videos: ...", linkRemedy})
+}
+
+func TestEmbeddedDatabaseInADataset(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	for _, name := range []string{"east/app.db", "east/app.db-wal", "east/kahadb/db.redo", "east/Thumbs.db", "east/cache/index.sqlite", "west/.keep"} {
+		f.write(name, "text")
+	}
+	in := f.load(f.pair("probe, replicate") + `
+stores: {east: {node: a, dir: $DIR/east}, west: {node: a, dir: $DIR/west}}
+datasets: {files: {from: east, to: west, exclude: [cache/]}}`)
+	expect(t, in, "stores",
+		row{"source of files", OK, "east can be listed", ""},
+		row{"west", OK, "can be written: ...", ""},
+		row{"contents of files", Warning, "it seems to have an embedded database, in app.db-wal and kahadb/db.redo: ...", databaseRemedy})
 }
 
 func TestVolumeInsideOfATarget(t *testing.T) {

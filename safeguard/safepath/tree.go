@@ -99,16 +99,19 @@ func Measure(ctx context.Context, top *os.File, excludes func(path string) bool)
 	return files, bytes, err
 }
 
-// Links returns the paths of the symbolic links in an open tree, relative to top. Its arguments and its error are
-// like those of Measure, but excludes must not be nil.
-func Links(ctx context.Context, top *os.File, excludes func(path string) bool) (links []string, err error) {
+// Find returns the paths of all symbolic links in an open tree, and of the files that selects accepts, relative to top.
+// Its other arguments and its error are like those of Measure, but excludes must not be nil.
+func Find(ctx context.Context, top *os.File, excludes, selects func(path string) bool) (links, files []string, err error) {
 	err = walkTree(ctx, int(top.Fd()), ".", func(e entry) bool {
 		if e.is(unix.S_IFLNK) && !excludes(e.path) {
 			links = append(links, e.path)
 		}
+		if e.is(unix.S_IFREG) && selects(e.path) && !excludes(e.path) {
+			files = append(files, e.path)
+		}
 		return e.is(unix.S_IFDIR) && (e.path == "." || !excludes(e.path+"/"))
 	})
-	return links, err
+	return links, files, err
 }
 
 // CheckTree returns the error of Check for the first refused link in a folder or below it, or nil.
