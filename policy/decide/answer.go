@@ -448,6 +448,9 @@ func (s *State) addrText(in *serviceInfo, addr netip.Addr, site policy.SiteID) s
 		s.viewEndpoint(in, ep, s.followBound(s.orders, in), &v)
 		health = v.health
 	}
+	if health == policy.Up && s.membersOutdated(ep.at) {
+		health = policy.Unknown
+	}
 	where := in.eps[e].where()
 	if site != "" && len(in.eps[e].at) == 1 {
 		where = string(site)

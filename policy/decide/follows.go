@@ -110,6 +110,11 @@ func (s *State) memberOutdated(at endpointAtSite) bool {
 	return slices.ContainsFunc(s.votingContacts(), func(c siteContact) bool { return c.site == at.site && !c.unreachableSince.IsZero() })
 }
 
+// membersOutdated reports whether memberOutdated holds at all sites of an endpoint.
+func (s *State) membersOutdated(sites []endpointAtSite) bool {
+	return !slices.ContainsFunc(sites, func(at endpointAtSite) bool { return !s.memberOutdated(at) })
+}
+
 // roleWarnings lists the endpoints of an override whose members lack the role that a service follows.
 func (s *State) roleWarnings(svc int, v *override) (list []string) {
 	in, b := &s.ix.services[svc], s.mainBound(s.orders, svc)

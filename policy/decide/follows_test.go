@@ -42,4 +42,11 @@ start
 			t.Errorf("without %s (-want +got):\n%s", tt.killed, diff)
 		}
 	}
+	s.m.step(remote, Merged{{
+		Kind: policy.KindRoles, Key: "orders", Rank: 2, Value: encodeValue(policy.Roles{Primary: "a"}),
+		Stamp: policy.Stamp{Wall: s.m.now.UnixMilli(), Node: "r"},
+	}})
+	if got, want := remote.s.servicesStatus()[0].Names[0].Answer, "10.1.0.20 (a, unknown)"; got != want {
+		t.Errorf("found the answer %q, expected %q", got, want)
+	}
 }

@@ -252,7 +252,7 @@ func (s *State) resultsAt(sites []endpointAtSite, targetStatus func(int) policy.
 			r.noRoute = noRoute
 		}
 	}
-	r.outdated = !slices.ContainsFunc(sites, func(at endpointAtSite) bool { return !s.memberOutdated(at) })
+	r.outdated = s.membersOutdated(sites)
 	if len(details) == 0 && r.outdated {
 		details = append(details, "its site is unreachable, and there is no quorum")
 	} else if len(details) == 0 && sites[0].database != "" {
