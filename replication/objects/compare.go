@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/url"
 	"sync/atomic"
 	"time"
@@ -40,7 +39,7 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 		return different, err
 	}
 	if bytes.Equal(source.sum, target.sum) {
-		if !maps.Equal(metadata(source.Header, source.Header), metadata(target.Header, source.Header)) {
+		if !sameMetadata(source.Object, target.Object) {
 			return otherMetadata, nil
 		}
 		if store.MoreOpen(target.Object, source.Object, p.key) {
@@ -53,19 +52,6 @@ func (c *copier) compareContents(ctx context.Context, p pair) (difference, error
 		err = fmt.Errorf("%w: the MD5 is %x, expected %x", errDamagedSource, source.sum, target.sum)
 	}
 	return different, err
-}
-
-// metadata returns the part of a header that an application has set. If the source has no content
-// type, that is left out, because servers choose their own.
-func metadata(header, source map[string]string) map[string]string {
-	own := maps.Clone(header)
-	for _, name := range []string{sourceETag, copyMark, versionHeader, store.ModeHeader} {
-		delete(own, name)
-	}
-	if source["Content-Type"] == "" {
-		delete(own, "Content-Type")
-	}
-	return own
 }
 
 // contentsDiffer reads both objects of a pair, which have the same size, up to their first difference.

@@ -415,7 +415,7 @@ func (r *Pass) scan(ctx context.Context) iter.Seq2[pair, error] {
 			case p.extra(), p.isFolder():
 			case verifies || p.missing():
 				r.progress.Find(p.source, true)
-			case !r.alike(p) || r.recent(p):
+			case !r.alike(p) || r.recent(p) || r.rewritten(p):
 				r.progress.Find(p.source, false)
 			default:
 				continue
@@ -451,6 +451,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	p.compared = looksEqual && r.verifies(p.key) && !r.postpone(p.key, 0)
 	if p.compared {
 		d, err = r.compareContents(ctx, p)
+	} else if looksEqual && r.rewritten(p) {
+		d, err = r.compareMetadata(ctx, p)
 	}
 	failed := attempt{err: err, compares: true, unverified: true, again: func(ctx context.Context) error { return r.handle(ctx, p) }}
 	switch {

@@ -164,7 +164,7 @@ func (r *objectRestore) write(ctx context.Context, p pair, copyObject func(conte
 	return nil
 }
 
-// isPresent reports whether the destination has the content of the copy. Without overwrite the
+// isPresent reports whether the destination has the object of the copy. Without overwrite the
 // ETags are enough, so that an interrupted restore does not read the copy again.
 func (r *objectRestore) isPresent(ctx context.Context, p pair) (bool, error) {
 	if p.source.Size != p.target.Size || !p.sameType() {
@@ -176,6 +176,11 @@ func (r *objectRestore) isPresent(ctx context.Context, p pair) (bool, error) {
 		}
 	}
 	d, err := r.compareContents(ctx, p)
+	// Applications read no metadata of files, and a file that another program has written to the copy has none.
+	restoresMetadata := r.overwrite && p.source.Hashed() && !r.to.Store.IsTree()
+	if d == otherMetadata && restoresMetadata {
+		return false, err
+	}
 	return d != different, err
 }
 
