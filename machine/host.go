@@ -26,6 +26,8 @@ type Needs struct {
 	Devices  int      `json:"devices,omitempty"`  // that are passed through
 	Skipped  []string `json:"skipped,omitempty"`  // disks without an image
 	TPM      bool     `json:"tpm,omitempty"`
+	// Media are the CD-ROM and floppy drives that have a medium. Recovery points lack it.
+	Media []string `json:"media,omitzero"`
 	// Interfaces counts the network interfaces that are not passed through.
 	Interfaces int `json:"interfaces,omitempty"`
 	// Unlisted names the elements that stay only at a place that allows them. Prepare does not rely on it.
@@ -71,10 +73,13 @@ func NeedsOf(definition string, stored func(disk string) bool, variables int) (*
 		}
 	}
 	for _, disk := range d.Devices.Disks {
-		if stored(disk.Target.Dev) {
+		switch {
+		case stored(disk.Target.Dev):
 			n.noteStored(disk)
-		} else if !isDrive(disk) {
+		case !isDrive(disk):
 			n.Skipped = append(n.Skipped, disk.Target.Dev)
+		case imageName(disk.Source) != "":
+			n.Media = append(n.Media, disk.Target.Dev)
 		}
 	}
 	return n, nil
@@ -121,6 +126,10 @@ func (h Host) Warnings(n Needs, at Place) (all []string) {
 	}
 	if len(n.Skipped) > 0 {
 		all = append(all, "the machine starts without "+words.And(n.Skipped)+unlessAtHome+", which the recovery point does not have")
+	}
+	if len(n.Media) > 0 {
+		all = append(all, "the machine finds no medium in "+words.And(n.Media)+unlessAtHome+
+			": if the guest needs it, as for cloud-init, attach that image as a read-only disk")
 	}
 	if len(n.LUNs) > 0 {
 		all = append(all, "SCSI commands for "+words.And(n.LUNs)+" no longer reach a device, and the guest finds an image with another ID")

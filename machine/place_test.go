@@ -125,3 +125,17 @@ func TestChangesOfDisksAreNamed(t *testing.T) {
 		})
 	}
 }
+
+func TestLostMediaAreNamed(t *testing.T) {
+	emptyDrive := strings.Replace(largeMachine, "<source file='/iso/install.iso'/>", "", 1)
+	floppy := strings.Replace(largeMachine, "cdrom", "floppy", 1)
+	for definition, named := range map[string]bool{largeMachine: true, floppy: true, emptyDrive: false} {
+		needs, err := NeedsOf(definition, func(disk string) bool { return disk == "vda" }, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := strings.Join(Host{}.Warnings(*needs, Place{}), "\n"); strings.Contains(found, "no medium in sda") != named {
+			t.Errorf("found the warnings %q, expected the drive among them: %t", found, named)
+		}
+	}
+}
