@@ -149,6 +149,11 @@ func (c *collector) formerSources() (since time.Time, found bool) {
 // targetInUse reports whether clients may still write to the target. c may be nil.
 func (c *collector) targetInUse() bool { return c != nil && c.source.inUse(c.target.Name) }
 
+// targetHasServed reports whether the target is a former source. c may be nil.
+func (c *collector) targetHasServed() bool {
+	return c != nil && !c.source.Stores[c.target.Name].Used.IsZero()
+}
+
 // mayBeAhead reports whether the target of a pair may be a copy that the former source made after its last copy to the
 // source. c may be nil.
 func (c *collector) mayBeAhead(p pair) bool {

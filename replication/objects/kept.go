@@ -167,7 +167,7 @@ func (r *Pass) handleMissing(ctx context.Context, p pair) error {
 
 // warning returns the remarks about a complete run, or "".
 func (r *Pass) warning() string {
-	remarks := []string{r.keptRemark(), r.settling.remark(), r.source.omission()}
+	remarks := []string{r.keptRemark(), r.undoneRemark(), r.settling.remark(), r.source.omission()}
 	return strings.Join(slices.DeleteFunc(remarks, func(text string) bool { return text == "" }), "; ")
 }
 

@@ -38,6 +38,31 @@ func (c *copier) compareMetadata(ctx context.Context, p pair) (difference, error
 	return equal, nil
 }
 
+// replaceMetadata notes the overwrite of a target that differs only in its metadata. Its error ends the run.
+func (r *Pass) replaceMetadata(ctx context.Context, p pair) error {
+	// Then no change at the source explains the difference. A file of another program has no metadata to lose.
+	younger := p.target.Hashed() && p.target.Modified.After(p.source.Modified.Add(clockError))
+	if younger && r.collector.targetHasServed() {
+		_, copied, err := r.to.version(ctx, r.opts.Target, p.target)
+		p.conflict = err != nil || !copied // in doubt the version is kept
+	}
+	if younger && !p.conflict {
+		r.mu.Lock()
+		r.undone = r.undone.add(p)
+		r.mu.Unlock()
+	}
+	r.discarded.Add(1) // the former metadata is saved, and it is no sign of an attack
+	return r.noteChange(p)
+}
+
+// undoneRemark returns the remark about the metadata that a complete run has replaced, or "".
+func (r *Pass) undoneRemark() string {
+	if r.undone == nil {
+		return ""
+	}
+	return "replaced objects whose metadata may have been changed or dropped at the target: " + r.undone.Text()
+}
+
 // sameMetadata reports whether two objects with their headers have the same metadata.
 func sameMetadata(source, target store.Object) bool {
 	return maps.Equal(metadata(source.Header, source.Header), metadata(target.Header, source.Header))

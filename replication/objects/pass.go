@@ -110,6 +110,7 @@ type Pass struct {
 	unverified  *Failed            // see Result.Unverified
 	kept        *Kept              // see Findings.Kept
 	foreign     *Kept              // see Findings.Foreign
+	undone      *Kept              // objects whose metadata is replaced, although the target is younger than the source
 	conflicts   int                // objects in foreign that the source has too
 	keptOld     bool               // an object from before the store was a target is kept
 }
@@ -490,9 +491,8 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if d == equal {
 		return nil
 	}
-	if d == otherMetadata { // the trash gets the former metadata, but it is no sign of an attack
-		r.discarded.Add(1)
-		return r.noteChange(p)
+	if d == otherMetadata {
+		return r.replaceMetadata(ctx, p)
 	}
 	if rel == newer {
 		return r.takeBack(ctx, p)
