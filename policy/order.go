@@ -124,7 +124,10 @@ type Order struct {
 	Switches   []Switch      // for the drain of a site: the node adds one for each primary there
 	Copied     []Copy        // for return: the node adds the copies that it has run for the order
 	OfRun      bool          // a run gives it, so the rule approvals does not apply
-	Routes     []NodeRoute   // for the drain of a node: the routes of all nodes, from their reports
+
+	// For a drain, the node adds the routes and the BGP sessions of all nodes, from their reports.
+	Routes   []NodeRoute
+	Sessions map[NodeID]Sessions
 }
 
 // CopiesFirst reports whether the order waits for the copies of the services that it moves.

@@ -49,6 +49,9 @@ type RouteStatus struct {
 	Reason string     `json:"reason,omitempty" doc:"why it is not announced with normal attributes"`
 }
 
+// Sessions has the routers of a node, and whether the BGP session with each is up.
+type Sessions map[netip.Addr]bool
+
 // NodeRoute is the route of a VIP on a node.
 type NodeRoute struct {
 	Address netip.Addr `json:"address"`

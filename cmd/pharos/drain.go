@@ -38,7 +38,8 @@ site can be stopped without a loss of data.
 
 A drained node withdraws its BGP routes, and keeps its other roles. If it is the
 last announcer of a VIP, DNS changes first. The safety rule last-announcer
-rejects the drain if other announcers remain, but none of them works.`,
+rejects the drain if other announcers remain, but none of them works, or if their
+sessions with a router of the node are down.`,
 		Example: `  pharos drain site/city-a --reason "power maintenance" --for 4h --dry-run
   pharos drain node/edge-a1 --reason "kernel update"
   pharos drain endpoint/shop/city-a --reason "INC-7: load balancer"`,

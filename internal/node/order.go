@@ -36,8 +36,8 @@ func (n *Node) Order(ctx context.Context, o policy.Order, g api.OrderOptions) (a
 	if err := n.checkAck(ctx, o); err != nil {
 		return result, err
 	}
-	if policy.ParseScope(o.Key).Type == policy.ScopeNode {
-		o.Routes = n.allRoutes()
+	if o.Kind == policy.KindDrain && !o.Clear {
+		o.Routes, o.Sessions = n.allRoutes(), n.allSessions()
 	}
 	drain, err := n.drainOf(ctx, o)
 	if err != nil {

@@ -146,7 +146,7 @@ func (r report) permitted(by config.Node) report {
 	roles := map[string]bool{
 		"databases": by.Roles.Probe, hostsName: by.Roles.Probe, bgpName: by.Roles.BGP, "plan": by.Roles.Plan, "promotion": by.Roles.Plan, trialsName: by.Roles.Plan,
 		"replicate": by.Roles.Replicate, "recovery-key": by.Roles.Replicate, surveysName: by.Libvirt != "", "restore": by.Roles.Replicate,
-		"fence": by.Libvirt != "", foldersName: by.Roles.Replicate,
+		"fence": by.Libvirt != "", foldersName: by.Roles.Replicate, sessionsName: by.Roles.BGP,
 	}
 	r.Parts = maps.Clone(r.Parts)
 	maps.DeleteFunc(r.Parts, func(name string, _ json.RawMessage) bool {

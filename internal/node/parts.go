@@ -116,6 +116,7 @@ func (n *Node) makeParts(b *builder) error {
 		n.filesPart,
 		n.listenPart,
 		n.vipNetworksPart,
+		n.sessionsPart, // after bgp, whose sessions it reports
 		n.alarmsPart,
 		n.reportPart,
 		n.watchdogPart,

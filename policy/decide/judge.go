@@ -74,6 +74,7 @@ func (s *State) previewTogether(orders []policy.Order) (policy.Preview, error) {
 	s.addApproval(after, usersOf(o), &p)
 	refusals = append(refusals, s.previewApprovals(after, o, &p)...)
 	refusals = append(refusals, s.previewNodeDrain(after, o, &p)...)
+	refusals = append(refusals, s.previewRouters(after, o, &p)...)
 	for _, e := range list {
 		orderKinds[e.Kind].describe(s, after, e, &p)
 		refusals = append(refusals, orderKinds[e.Kind].rules(s, after, e)...)
