@@ -100,3 +100,21 @@ func TestRoutingDaemon(t *testing.T) {
 		})
 	}
 }
+
+// TestOtherBGPDaemon starts BIRD on the host of a node. It could announce the VIPs by itself.
+func TestOtherBGPDaemon(t *testing.T) {
+	tier.System(t)
+	const warning = "another BGP daemon"
+	n := newNetwork(t)
+	a, _ := startNodes(t, n, nodeConfig)
+	if out := a.pharos("reload"); strings.Contains(out, warning) {
+		t.Errorf("no daemon runs:\n%s", out)
+	}
+	daemon := n.run(cores.NewBIRD(a.Host, examples+"bird.conf", t.TempDir()))
+	n.shows(`edge_a2 .* (Active|Connect)`, func() (string, error) { return daemon.Show("protocols") })
+	for _, command := range [][]string{{"reload"}, {"doctor", "ports"}} {
+		if out := fmt.Sprint(a.node.Run(command...)); !strings.Contains(out, warning) {
+			t.Errorf("pharos %s has no warning:\n%s", command[0], out)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/internal/config"
@@ -212,6 +213,9 @@ func (d *doctor) askSOA(ctx context.Context, to port, zone string) (answer *dns.
 }
 
 func (d *doctor) bgpSessions() {
+	if bgp.OtherDaemonListens() {
+		d.add("BGP", Finding{Result: Warning, Text: bgp.OtherDaemonWarning, Remedy: bgp.OtherDaemonRemedy})
+	}
 	if d.Status.BGP == nil {
 		d.add("BGP", notTested("the sessions need the running node", afterStart))
 		return

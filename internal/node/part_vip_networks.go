@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/scloudstack/pharos/bgp"
 	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 )
@@ -73,10 +74,14 @@ func (n *Node) vipNetworksPart(b *builder) (part, error) {
 	return p, nil
 }
 
-// vipWarnings returns a warning for each VIP in the settings that is inside a network of this host.
+// vipWarnings returns a warning for each VIP in the settings that is inside a network of this host,
+// and for a daemon on this host that could announce the VIPs.
 func vipWarnings(s *config.Settings) (all policy.Problems) {
 	for _, o := range onLinkVIPs(s) {
 		all = append(all, policy.Problem{File: s.Path, Text: fmt.Sprintf("bgp.vips: %s, so clients there ignore its routes: %s", o, vipNetworksAdvice)})
+	}
+	if s.BGP != nil && bgp.OtherDaemonListens() {
+		all = append(all, policy.Problem{File: s.Path, Text: "bgp: " + bgp.OtherDaemonWarning + "; " + bgp.OtherDaemonRemedy})
 	}
 	return all
 }
