@@ -22,6 +22,12 @@ func (s *State) previewRouters(after *State, o policy.Order, p *policy.Preview) 
 			if len(lacking) == 0 {
 				continue
 			}
+			// A lost report, or a node of an earlier release, is no reason to refuse.
+			if unknown := after.unknownSessions(o, a); len(unknown) > 0 {
+				p.Warnings = append(p.Warnings, fmt.Sprintf("the router %s may lose its last working route to %s: "+
+					"its BGP session with %s is down, and there is no recent report from %s", router, a, words.And(lacking), words.And(unknown)))
+				continue
+			}
 			text := fmt.Sprintf("the router %s loses its last working route to %s, unless it learns one from another router: "+
 				"first repair its BGP session with %s", router, a, words.And(lacking))
 			p.Warnings = append(p.Warnings, text)
@@ -68,4 +74,9 @@ func (s *State) lackingSession(o policy.Order, a, router netip.Addr) (lacking []
 		}
 	}
 	return lacking
+}
+
+// unknownSessions returns the remaining announcers of a VIP that have not reported their sessions.
+func (s *State) unknownSessions(o policy.Order, a netip.Addr) []policy.NodeID {
+	return slices.DeleteFunc(s.announcing(a), func(id policy.NodeID) bool { return o.Sessions[id] != nil })
 }

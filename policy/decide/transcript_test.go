@@ -378,6 +378,25 @@ func (s *story) probe(f []string) {
 	}
 }
 
+// addSessions adds the reports of the nodes in the options up and down, which are lists of NODE@ROUTER.
+// These nodes announce all VIPs.
+func (s *story) addSessions(o *policy.Order, opt map[string]string) {
+	o.Sessions = map[policy.NodeID]policy.Sessions{}
+	for _, state := range []string{"up", "down"} {
+		for _, session := range list(opt[state]) {
+			name, router, _ := strings.Cut(session, "@")
+			node := policy.NodeID(name)
+			if o.Sessions[node] == nil {
+				o.Sessions[node] = policy.Sessions{}
+			}
+			o.Sessions[node][netip.MustParseAddr(router)] = state == "up"
+			for _, a := range s.cfg.VIPs {
+				o.Routes = append(o.Routes, policy.NodeRoute{Node: node, Address: a, RouteStatus: policy.RouteStatus{State: policy.RouteAnnounced}})
+			}
+		}
+	}
+}
+
 func (s *story) parseOrder(f []string) policy.Order {
 	plain, opt := options(f)
 	o := policy.Order{Author: "ann", Reason: "test", BreakGlass: list(opt["break"])}
@@ -389,6 +408,7 @@ func (s *story) parseOrder(f []string) policy.Order {
 			o.Routes = append(o.Routes, policy.NodeRoute{Node: policy.NodeID(r[0]), Address: netip.MustParseAddr(r[1]), RouteStatus: policy.RouteStatus{State: state}})
 		}
 	}
+	s.addSessions(&o, opt)
 	if len(plain) > 1 {
 		o.Key = plain[1]
 	}
