@@ -36,7 +36,11 @@ func sessionAlarm(p PeerStatus, state string, sites Sites) policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + p.Address.String(), Since: cmp.Or(p.FlappingSince, p.Since),
 		DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
-		Fault:     policy.Fault{Title: fmt.Sprintf("the BGP session with %s %s", p.Address, state), Reason: p.LastError},
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("the BGP session with %s %s", p.Address, state),
+			Reason: p.LastError,
+			Effect: "if the router's other nodes stop or fail, its clients can lose services that appear up",
+		},
 	}
 }
 

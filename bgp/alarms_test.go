@@ -12,6 +12,7 @@ import (
 )
 
 func TestAlarms(t *testing.T) {
+	const effect = "; if the router's other nodes stop or fail, its clients can lose services that appear up"
 	now := time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)
 	old, router, vip := now.Add(-sessionAlarmAfter), netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("203.0.113.30")
 	for _, tc := range []struct {
@@ -29,11 +30,11 @@ func TestAlarms(t *testing.T) {
 		{name: "step of a drain", peer: PeerStatus{Up: true}, vip: VIPStatus{State: policy.RouteLowPreference, Leaving: true}, reason: "drained"},
 		{
 			name: "down", peer: PeerStatus{Since: old, LastError: "hold timer expired"},
-			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is down: hold timer expired"},
+			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is down: hold timer expired" + effect},
 		},
 		{
 			name: "flapping", peer: PeerStatus{Up: true, Since: now, FlappingSince: old, LastError: "prefix limit"},
-			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is flapping: prefix limit"},
+			want: []string{"bgp-session-down bgp/10.1.0.1 the BGP session with 10.1.0.1 is flapping: prefix limit" + effect},
 		},
 		{
 			name: "BFD is down, and too many routes", peer: PeerStatus{Up: true, Since: old, BFD: "down", RoutesReceived: maxReceived + 1},
