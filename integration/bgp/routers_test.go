@@ -33,3 +33,21 @@ func TestDrainOfLastRouteOfRouter(t *testing.T) {
 		t.Errorf("both routers keep the route of edge-a1:\n%s", out)
 	}
 }
+
+// TestDrainWithoutPasswordOfRouter has a node that can't read the password of one of its routers.
+func TestDrainWithoutPasswordOfRouter(t *testing.T) {
+	tier.System(t)
+	const peer = "{address: 10.1.0.1, asn: 65000, password_file: bgp.key, multihop: true}"
+	n := newNetwork(t)
+	bird, frr := n.bird(), n.frr()
+	a, _ := startNodes(t, n, strings.Replace(nodeConfig, peer, strings.Replace(peer, "bgp.key", "missing.key", 1), 1))
+	n.routed(bird, vip, "10.1.0.5")
+	n.routed(frr, vip, "10.1.0.5", "10.2.0.5")
+	testkit.Within(t, 20*time.Second, func() error {
+		out := strings.Join(strings.Fields(fmt.Sprint(a.node.Run("drain", "node/edge-a1", "--dry-run"))), " ")
+		if !strings.Contains(out, "the router 10.1.0.1 loses its last working route") {
+			return fmt.Errorf("the drain does not name the router:\n%s", out)
+		}
+		return nil
+	})
+}

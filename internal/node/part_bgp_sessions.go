@@ -12,14 +12,19 @@ const sessionsName = "bgp-sessions" // of the part, also in node reports
 func (n *Node) sessionsPart(*builder) (part, error) {
 	p := part{name: sessionsName}
 	if n.announcer != nil {
-		p.report = func() any { return n.announcer.sessions() }
+		p.report = func() any { return n.ownSessions() }
 	}
 	return p, nil
 }
 
-func (a *announcer) sessions() policy.Sessions {
+// ownSessions returns the sessions of a node that has an announcer.
+func (n *Node) ownSessions() policy.Sessions {
 	up := policy.Sessions{}
-	for _, p := range a.speaker.Status().Peers {
+	// The speaker lacks the routers whose password can't be read.
+	for _, p := range n.state().running.settings.BGP.Peers {
+		up[p.Address] = false
+	}
+	for _, p := range n.announcer.speaker.Status().Peers {
 		up[p.Address] = p.Up
 	}
 	return up
@@ -34,7 +39,7 @@ func (n *Node) allSessions() map[policy.NodeID]policy.Sessions {
 		}
 	}
 	if n.announcer != nil {
-		all[n.state().running.settings.Node.Name] = n.announcer.sessions()
+		all[n.state().running.settings.Node.Name] = n.ownSessions()
 	}
 	return all
 }
