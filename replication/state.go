@@ -109,7 +109,7 @@ func (s *State) setDirection(to Direction) {
 		s.History = before.History
 	}
 	s.Conflicts, s.Collected, s.PointState = before.Conflicts, before.Collected, points
-	s.Volumes = before.Volumes
+	s.Volumes, s.Excluded = before.Volumes, before.Excluded
 }
 
 func (s *State) begin(d Direction) {

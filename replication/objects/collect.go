@@ -183,7 +183,7 @@ func (r *Pass) relate(ctx context.Context, p pair) (relation, error) {
 	if err != nil {
 		return unrelated, err
 	}
-	rel := c.relate(p, ours, theirs, copied)
+	rel := c.relate(p, ours, theirs, copied, r.wasExcluded(p.key))
 	writtenAtTarget := rel == concurrent || rel == newer
 	sameSize := !p.extra() && p.source.Size == p.target.Size
 	if writtenAtTarget && sameSize { // chown and touch look like writes
@@ -195,16 +195,17 @@ func (r *Pass) relate(ctx context.Context, p pair) (relation, error) {
 }
 
 // relate compares the version of the target, theirs, with that of the source. copied reports that the target is a copy.
-func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
+// excluded reports that earlier runs have left out the key, so the knowledge of the stores does not apply to it.
+func (c *collector) relate(p pair, ours, theirs version, copied, excluded bool) relation {
 	later := theirs.written.Sub(ours.written)
 	switch {
 	case theirs.id == ours.id && theirs.id != "" && p.source.Size == p.target.Size:
 		return identical
-	case c.source.had(theirs):
+	case !excluded && c.source.had(theirs):
 		return older
 	case !c.source.inUse(theirs.store):
 		return unrelated
-	case p.extra(), ours.store != theirs.store && c.target.had(ours):
+	case p.extra(), ours.store != theirs.store && !excluded && c.target.had(ours):
 		return newer
 	case ours.store != theirs.store:
 		return concurrent
@@ -217,11 +218,12 @@ func (c *collector) relate(p pair, ours, theirs version, copied bool) relation {
 }
 
 // relateMissing returns newer if an object was deleted at a former source. An object that the store may have lost with its
-// power, its disk or a revert is not deleted. Nor is an original in a directory: it looks old if its folder was renamed.
+// power, its disk or a revert is not deleted, and neither is one that was excluded. Nor is an original in a directory: it
+// looks old if its folder was renamed.
 func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 	c := r.collector
 	sameDisk := !c.target.Stores[c.target.Name].Used.IsZero()
-	if !r.opts.Deletes || !c.targetInUse() {
+	if !r.opts.Deletes || !c.targetInUse() || r.wasExcluded(p.key) {
 		return unrelated, nil
 	}
 	beforeReversal := p.source.Modified.Before(r.opts.Since)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/store/exclude"
 )
 
 // Findings are the facts about a target that each pass leaves for the next pass, and for operators.
@@ -33,6 +34,8 @@ type Findings struct {
 	Special *Kept `json:"special,omitempty"`
 	// Volumes are the mount points inside of the dataset, by the name of their store. They outlast a change of the direction.
 	Volumes map[string][]string `json:"volumes,omitzero"`
+	// Excluded are the lists of patterns whose keys the stores have not compared. They outlast a change of the direction.
+	Excluded []exclude.Patterns `json:"excluded,omitzero"`
 	// Collected has a time for each store that the application uses, or may still use. Both stores of the last complete run
 	// have the files that were written there before. It is nil unless the dataset follows a service.
 	Collected map[string]time.Time `json:"collected,omitempty"`
@@ -46,7 +49,7 @@ func (f Findings) Brief() Findings {
 	f.Pending = f.Pending[:min(brief, len(f.Pending))]
 	f.Kept, f.Foreign, f.Conflicts, f.Arrived = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief(), f.Arrived.brief()
 	f.Missing, f.Special = f.Missing.brief(), f.Special.brief()
-	f.Volumes = nil // only runs need them
+	f.Volumes, f.Excluded = nil, nil // only runs need them
 	return f
 }
 

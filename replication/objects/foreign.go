@@ -67,9 +67,14 @@ func (r *Pass) classify(ctx context.Context, p pair) (rel relation, foreign bool
 
 // isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
 func (r *Pass) isForeign(ctx context.Context, p pair) (bool, error) {
+	excluded := r.wasExcluded(p.key)
+	if excluded && r.reversed && p.extra() { // even a copy may be from the former source, and never have reached this one
+		return true, nil
+	}
 	old := p.target.Modified.Before(r.history.Since)
+	adopted := r.history.Adopted && !excluded
 	superseded := !p.extra() && !p.target.Modified.After(p.source.Modified)
-	countsAsCopy := old && (r.history.Adopted || superseded)
+	countsAsCopy := old && (adopted || superseded)
 	if countsAsCopy || p.source.ETag == p.target.ETag {
 		return false, nil
 	}

@@ -28,6 +28,7 @@ func (r *Pass) Begin(s *Findings, first, troubled bool) {
 		s.History = r.opts.newHistory(start)
 	}
 	r.history, r.volumes = s.History, s.Volumes
+	r.exclusions.lists = r.formerExclusions(s)
 	if r.opts.Since.IsZero() {
 		return
 	}
@@ -96,6 +97,7 @@ func (r *Pass) keep(p pair) error {
 	defer r.mu.Unlock()
 	old := p.target.Modified.Before(latest(r.history.Since, r.opts.Since))
 	r.keptOld = r.keptOld || old
+	r.exclusions.kept = r.exclusions.kept || r.wasExcluded(p.key)
 	fromFormerSource := r.predates(p) || p.target.Modified.Before(r.keepBefore)
 	if fromFormerSource || old && p.extra() {
 		r.kept = r.kept.add(p)
@@ -207,6 +209,7 @@ func (r *Pass) Finish(s *Findings, err error) {
 	if r.scanned {
 		s.Special, s.Volumes = r.source.special, r.volumesAfter(err == nil)
 	}
+	s.Excluded = r.excludedAfter(err == nil)
 	if err != nil {
 		return
 	}

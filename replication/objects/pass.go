@@ -84,7 +84,8 @@ type Pass struct {
 	collector  *collector // nil unless the dataset follows a service
 	lost       *Kept      // see Findings.Conflicts
 
-	volumes map[string][]string // Findings.Volumes before this pass
+	volumes    map[string][]string // Findings.Volumes before this pass
+	exclusions exclusions
 
 	source, target survey           // of the first listings
 	obstructed     *spool           // new objects whose place is taken until the deletes; nil after those
