@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -214,6 +215,27 @@ func TestRenamedFolders(t *testing.T) {
 		rename("b", "two", "second")
 		time.Sleep(2 * twoTurns)
 		w.expectAll("first/x=1 second/y=2 z=3")
+	})
+}
+
+// TestFolderReplacesAnother renames a folder over another at the former site. Its file looks deleted, and outdated.
+func TestFolderReplacesAnother(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "current/index=1", "next/index=22", "z=3")
+		time.Sleep(11 * time.Minute)
+		w.move("b")
+		time.Sleep(twoTurns)
+		a := w.folders["a"]
+		if err := errors.Join(os.RemoveAll(a+"/current"), os.Rename(a+"/next", a+"/current")); err != nil {
+			t.Fatal(err)
+		}
+		w.put("b", "z=4")
+		time.Sleep(2 * twoTurns)
+		w.expectAll("current/index=1 z=4")
+		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"22"}) {
+			t.Errorf("found the conflicts %q, expected the file of the renamed folder", lost)
+		}
 	})
 }
 

@@ -25,7 +25,7 @@ type collector struct {
 	resumed        bool      // first, or the last run was not complete
 	folder         bool      // the source is a directory
 
-	doubtful *spool       // objects that only the target has, and that the source seems to have had
+	doubtful *spool       // objects of the target that the source lacks, but seems to have had
 	created  atomic.Int64 // objects that the source lacked
 
 	mu        sync.Mutex
@@ -248,10 +248,14 @@ func (r *Pass) relateMissing(ctx context.Context, p pair) (relation, error) {
 // baseName identifies an object whose folder may have been renamed.
 func baseName(o store.Object) string { return fmt.Sprint(o.Size, " ", path.Base(o.Key)) }
 
-// settle deletes an object that the source has had, unless it may be a deleted object in a renamed folder.
+// settle deletes or overwrites an object that the source has had, unless it may be a deleted object in a renamed folder.
 func (r *Pass) settle(ctx context.Context, p pair) error {
-	if r.collector.deleted[baseName(p.target)] {
+	switch mayBeMoved := r.collector.deleted[baseName(p.target)]; {
+	case mayBeMoved && p.extra():
 		return r.takeBack(ctx, p)
+	case mayBeMoved: // its times can't tell which version is newer, and no store may have its content elsewhere
+		p.conflict = true
+		r.discarded.Add(1) // nothing is lost, so it does not block the run
 	}
 	return r.noteChange(p)
 }

@@ -505,6 +505,9 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if p.compared {
 		r.differing.Add(1)
 	}
+	if rel == older && r.collector.targetInUse() && !r.scanned { // it may have come with a renamed folder
+		return r.collector.doubtful.add(p)
+	}
 	return r.noteChange(p)
 }
 
