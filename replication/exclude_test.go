@@ -53,6 +53,21 @@ func TestIncludedAgainAfterAMove(t *testing.T) {
 	})
 }
 
+// TestIncludedAgainWithoutAMove deletes an excluded file at the site that has always served. Its copies must not bring it back.
+func TestIncludedAgainWithoutAMove(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "other=1", "videos/deleted=1")
+		time.Sleep(twoTurns)
+		setExclude(t, w.r, "/videos/")
+		time.Sleep(twoTurns)
+		w.remove(t, "a", "videos/deleted")
+		setExclude(t, w.r)
+		time.Sleep(twoTurns)
+		w.expectAll("other=1")
+	})
+}
+
 // TestIncludedAgainAtATarget has files at targets that no run has compared with the present source.
 func TestIncludedAgainAtATarget(t *testing.T) {
 	t.Parallel()
@@ -86,6 +101,13 @@ func TestIncludedAgainAtATarget(t *testing.T) {
 		time.Sleep(2 * twoRuns)
 		f.expect(t, "here", "other=1 videos/freed=1 videos/never-copied=2")
 		expectKept(t, r, "here in sync {2 [- videos/freed - videos/never-copied]} none; cloud in sync {1 [- videos/freed]} none")
+
+		// The kept files do not hold back the delete of a later one.
+		f.writeNow(t, "there", "videos/later", "3")
+		time.Sleep(twoRuns)
+		f.remove(t, "there", "videos/later")
+		time.Sleep(twoRuns)
+		f.expect(t, "here", "other=1 videos/freed=1 videos/never-copied=2")
 
 		order(t, r, func(o *Orders) { o.Run, o.Discard = o.Run+1, true })
 		time.Sleep(twoRuns)

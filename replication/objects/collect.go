@@ -183,7 +183,8 @@ func (r *Pass) relate(ctx context.Context, p pair) (relation, error) {
 	if err != nil {
 		return unrelated, err
 	}
-	rel := c.relate(p, ours, theirs, copied, r.wasExcluded(p.key))
+	fromSource := copied && !r.targetBeforeReversal(p) // so the source has had it, whatever was excluded since
+	rel := c.relate(p, ours, theirs, copied, r.wasExcluded(p.key) && !fromSource)
 	writtenAtTarget := rel == concurrent || rel == newer
 	sameSize := !p.extra() && p.source.Size == p.target.Size
 	if writtenAtTarget && sameSize { // chown and touch look like writes

@@ -23,6 +23,11 @@ func (r *Pass) wasExcluded(key string) bool {
 	return slices.ContainsFunc(r.exclusions.lists, func(list exclude.Patterns) bool { return list.Covers(key) })
 }
 
+// targetBeforeReversal reports whether the target of a pair may have been written before the last change of the direction.
+func (r *Pass) targetBeforeReversal(p pair) bool {
+	return r.reversed && p.target.Modified.Before(r.opts.Since.Add(clockError))
+}
+
 // formerExclusions returns the lists of the findings, except for that of this pass: it covers no listed key.
 func (r *Pass) formerExclusions(s *Findings) []exclude.Patterns {
 	return slices.DeleteFunc(slices.Clone(s.Excluded), func(list exclude.Patterns) bool { return slices.Equal(list, r.opts.Exclude) })

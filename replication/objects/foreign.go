@@ -68,7 +68,7 @@ func (r *Pass) classify(ctx context.Context, p pair) (rel relation, foreign bool
 // isForeign reports whether the target of a pair has content that another program wrote, and that the source never had.
 func (r *Pass) isForeign(ctx context.Context, p pair) (bool, error) {
 	excluded := r.wasExcluded(p.key)
-	if excluded && r.reversed && p.extra() { // even a copy may be from the former source, and never have reached this one
+	if excluded && p.extra() && r.targetBeforeReversal(p) { // even a copy may be from the former source, and never have reached this one
 		return true, nil
 	}
 	old := p.target.Modified.Before(r.history.Since)

@@ -29,6 +29,7 @@ func (r *Pass) Begin(s *Findings, first, troubled bool) {
 	}
 	r.history, r.volumes = s.History, s.Volumes
 	r.exclusions.lists = r.formerExclusions(s)
+	s.Excluded = r.excludedAfter(false) // a pass that is interrupted after it has written the ledgers gets no Finish
 	if r.opts.Since.IsZero() {
 		return
 	}
