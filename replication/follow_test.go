@@ -3,6 +3,7 @@ package replication
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -233,6 +234,37 @@ func TestFolderReplacesAnother(t *testing.T) {
 		w.put("b", "z=4")
 		time.Sleep(2 * twoTurns)
 		w.expectAll("current/index=1 z=4")
+		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"22"}) {
+			t.Errorf("found the conflicts %q, expected the file of the renamed folder", lost)
+		}
+	})
+}
+
+// TestFolderReplacesAnotherInABlockedRun has a run that deletes the former name at the source, but overwrites nothing.
+func TestFolderReplacesAnotherInABlockedRun(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		var many []string
+		for i := range 50 {
+			many = append(many, fmt.Sprintf("many/%d=1", i))
+		}
+		w.put("a", many...)
+		w.put("a", "current/index=1", "next/index=22")
+		time.Sleep(twoTurns)
+		w.rest(11 * time.Minute)
+		w.move("b")
+		time.Sleep(twoTurns)
+		a := w.folders["a"]
+		if err := errors.Join(os.RemoveAll(a+"/current"), os.Rename(a+"/next", a+"/current"), os.RemoveAll(w.folders["b"]+"/many")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(twoTurns)
+		if s := w.r.Status()[0]; s.Condition != Blocked {
+			t.Fatalf("found %s, expected more deletes than max_change", s.Condition)
+		}
+		order(t, w.r, func(o *Orders) { o.Run, o.Accept = o.Run+1, true })
+		time.Sleep(twoTurns)
+		w.expectAll("current/index=1")
 		if lost := w.hidden("conflicts"); !slices.Equal(lost, []string{"22"}) {
 			t.Errorf("found the conflicts %q, expected the file of the renamed folder", lost)
 		}

@@ -255,9 +255,23 @@ func (r *Pass) settle(ctx context.Context, p pair) error {
 	case mayBeMoved && p.extra():
 		return r.takeBack(ctx, p)
 	case mayBeMoved: // its times can't tell which version is newer, and no store may have its content elsewhere
-		p.conflict = true
-		r.discarded.Add(1) // nothing is lost, so it does not block the run
+		return r.overwriteMoved(ctx, p)
 	}
+	return r.noteChange(p)
+}
+
+// overwriteMoved keeps the target of a pair as a conflict, and notes its overwrite. The conflict can't wait for that: once
+// collect has deleted the former name at the source, no later run can tell that the object was moved.
+func (r *Pass) overwriteMoved(ctx context.Context, p pair) error {
+	moved := p.target
+	moved.Key = r.to.Prefix + p.key
+	switch err := keepFormer(ctx, r.to.Store, moved, r.conflictFolder(), p.key); {
+	case outOfDate(err):
+		return nil // the next run lists the change
+	case err != nil:
+		return fmt.Errorf("keep %s as a conflict: %w", p.key, err)
+	}
+	r.discarded.Add(1) // nothing is lost, so it does not block the run
 	return r.noteChange(p)
 }
 

@@ -13,9 +13,14 @@ func conflictPrefix(dataset string) string { return store.Folder + "conflicts/" 
 // formerFolder returns the folder that gets the target of a pair before it is overwritten or deleted.
 func (r *Pass) formerFolder(p pair) string {
 	if p.conflict {
-		return conflictPrefix(r.opts.Dataset) + strings.TrimPrefix(r.trash, trashPrefix(r.opts.Dataset))
+		return r.conflictFolder()
 	}
 	return r.trash
+}
+
+// conflictFolder returns the folder for the conflicts of this pass.
+func (r *Pass) conflictFolder() string {
+	return conflictPrefix(r.opts.Dataset) + strings.TrimPrefix(r.trash, trashPrefix(r.opts.Dataset))
 }
 
 // eachConflict calls use for the conflicts in both stores. A store keeps its conflicts when it becomes the source.
