@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -55,6 +56,22 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 		p.capabilities = []cap.Value{cap.DAC_READ_SEARCH} // a reload may add recovery points of files of other users
 	}
 	return n.supervised(p), nil
+}
+
+// excludeWarnings warns of files that a reload no longer excludes. Each copy notes by itself whether it has them, so the
+// first target that gets them can't tell that the next source lacks them.
+func excludeWarnings(before, next *config.Settings) (all policy.Problems) {
+	for _, d := range next.Replication.Datasets {
+		hasThirdStore := d.Service != "" && len(d.Targets) > 1
+		isFormer := func(former replication.Dataset) bool {
+			return former.Name == d.Name && d.Exclude.MayInclude(former.Exclude)
+		}
+		if hasThirdStore && d.Deletes && slices.ContainsFunc(before.Replication.Datasets, isFormer) {
+			all = append(all, policy.Problem{File: next.Path, Text: fmt.Sprintf("datasets.%s.exclude leaves out fewer files: if %s moves to a site that lacks them, "+
+				"their copies in other stores go to the trash. Reload all nodes, and run 'pharos replication run %s' until all targets are in sync", d.Name, d.Service, d.Name)})
+		}
+	}
+	return all
 }
 
 func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {

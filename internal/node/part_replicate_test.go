@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/scloudstack/pharos/internal/config"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
 )
@@ -45,5 +46,31 @@ pharos_replication_rpo_seconds{dataset="photos",target="remote"} 2400
 `
 	if err := testutil.CollectAndCompare(collector{n}, strings.NewReader(want), "pharos_replication_rpo_seconds"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestExcludeWarnings(t *testing.T) {
+	settings := func(targets int, lines string) *config.Settings {
+		d := replication.Dataset{Name: "photos", Service: "shop", Deletes: true, Targets: make([]replication.Location, targets)}
+		text, _ := json.Marshal(strings.Fields(lines))
+		if err := json.Unmarshal(text, &d.Exclude); err != nil {
+			t.Fatal(err)
+		}
+		return &config.Settings{Replication: replication.Config{Datasets: []replication.Dataset{d}}}
+	}
+	for _, c := range []struct {
+		before, next      string
+		targets, warnings int
+	}{
+		{"/videos/ *.tmp", "*.tmp", 2, 1},
+		{"*.tmp", "*.tmp !keep.tmp", 2, 1},
+		{"*.tmp", "*.tmp", 2, 0},
+		{"*.tmp !keep.tmp", "*.tmp /videos/", 2, 0},
+		{"", "*.tmp !keep.tmp", 2, 0},
+		{"/videos/", "", 1, 0},
+	} {
+		if got := excludeWarnings(settings(c.targets, c.before), settings(c.targets, c.next)); len(got) != c.warnings {
+			t.Errorf("%+v: found %v", c, got)
+		}
 	}
 }

@@ -78,7 +78,7 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	}
 	n.saveZones(context.WithoutCancel(ctx))
 	result.Revision, result.Names = rev.Number, preview.Names
-	result.Warnings = slices.Concat(next.warnings, interrupted, orderWarnings(next.settings, preview))
+	result.Warnings = slices.Concat(next.warnings, interrupted, orderWarnings(next.settings, preview), excludeWarnings(before.settings, next.settings))
 	for i := range next.zones {
 		z := &next.zones[i]
 		result.Warnings = append(result.Warnings, n.state().overrideWarningsOf(z, before)...)

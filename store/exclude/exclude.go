@@ -88,6 +88,13 @@ func (all Patterns) Match(key string) bool {
 	return false
 }
 
+// MayInclude reports whether the patterns may let an entry through that former ones have excluded.
+func (all Patterns) MayInclude(former Patterns) bool {
+	lost := func(p Pattern) bool { return !p.includes && !slices.Contains(all, p) }
+	added := func(p Pattern) bool { return p.includes && !slices.Contains(former, p) }
+	return slices.ContainsFunc(former, lost) || len(former) > 0 && slices.ContainsFunc(all, added)
+}
+
 // Covers reports whether an entry or one of its folders is excluded.
 func (all Patterns) Covers(key string) bool {
 	if len(all) == 0 {
