@@ -169,6 +169,25 @@ func TestRebuildKeepsIncludedSettings(t *testing.T) {
 	}
 }
 
+// TestRebuildIgnoresRecoveryTarget rebuilds a former primary with the settings of an earlier restore, which would promote it.
+func TestRebuildIgnoresRecoveryTarget(t *testing.T) {
+	tier.Soak(t, 10*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	p.sql("city-a", "ALTER SYSTEM SET recovery_target = immediate; ALTER SYSTEM SET recovery_target_action = promote")
+	p.run("city-b", "sh", "-c", "printf '%s\\n' \"recovery_target_time = '2020-01-01'\" 'recovery_target_timeline = 1' >>city-b/postgresql.conf")
+	p.sql("remote", "SELECT pg_promote()")
+	const state = `SELECT pg_is_in_recovery(),
+  concat(current_setting('recovery_target'), current_setting('recovery_target_time'), current_setting('recovery_target_timeline'))`
+	for _, site := range cities {
+		p.rebuild(site, "10.1.0.3:5432")
+		if found := p.sql(site, state); found != "t|latest" {
+			t.Fatalf("%s: found %q, expected a replica without a target", site, found)
+		}
+	}
+	p.await("remote", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "2")
+}
+
 // TestRebuildKeepsLinkedLog copies all data to a server whose log has its own volume. The kept data needs its former log.
 func TestRebuildKeepsLinkedLog(t *testing.T) {
 	tier.System(t)
