@@ -26,8 +26,10 @@ UNION ALL
 SELECT format('prepared transaction %L in database %I is open', gid, database), 'run COMMIT PREPARED or ROLLBACK PREPARED there', false
 FROM pg_prepared_xacts
 UNION ALL
-SELECT format('%s session%s of superuser %s in database %s can''t be ended by %s', count(*), CASE WHEN count(*) > 1 THEN 's' END, usename, database, current_user), 'close them', false
-FROM ` + pgSessions + ` s WHERE protected AND NOT pg_is_in_recovery() GROUP BY usename, database
+SELECT format('%s session%s of superuser %s in database %s can''t be ended by %s', count(*), CASE WHEN count(*) > 1 THEN 's' END, usename, database, current_user),
+  CASE WHEN subscribes THEN 'run ALTER SUBSCRIPTION … DISABLE for the subscriptions there, and enable them after the move' ELSE 'close them' END, false
+FROM ` + pgSessions + ` s, starts_with(backend_type, 'logical replication') subscribes -- such a worker returns if it is ended
+WHERE protected AND NOT pg_is_in_recovery() GROUP BY usename, database, subscribes
 UNION ALL
 SELECT format(CASE count(*) WHEN 1 THEN '%s session of %s uses' ELSE '%s sessions of %s use' END || ' database postgres, which a fence leaves open',
   count(*), usename), 'move the data to another database', false

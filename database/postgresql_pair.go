@@ -32,6 +32,10 @@ FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_d
     coalesce(nullif(concat_ws(' IN DATABASE ', quote_ident(rolname), quote_ident(datname)), ''), 'ALL') AS object) n
 WHERE c ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'
 UNION ALL
+SELECT format('synchronous_commit is %s for subscription %I, so that its publisher discards changes that the replica may lack', subsynccommit, subname),
+  format('run ALTER SUBSCRIPTION %I SET (synchronous_commit = on) in database %I on the primary', subname, datname)
+FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled AND subsynccommit !~* '^(on|true|yes|1|remote_apply)$'
+UNION ALL
 SELECT format('the replicas at %s share the name %L, so that each can confirm commits for the other', string_agg(DISTINCT host(client_addr), ' and '), lower(application_name)),
   '` + pgRename + `'
 FROM pg_stat_replication WHERE flush_lsn IS NOT NULL AND application_name NOT IN ('pharos', 'pg_basebackup')

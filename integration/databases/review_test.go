@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -59,6 +60,25 @@ func (p postgres) testReview() {
 		})
 	}
 	control.Close()
+}
+
+// TestSubscriptionMustWait expects an obstacle of the pair while a subscription confirms rows that the replica lacks.
+func TestSubscriptionMustWait(t *testing.T) {
+	tier.Soak(t, 5*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	expect := func(statement string, want ...string) {
+		t.Helper()
+		p.sql("city-a", "\\c shop\n"+statement)
+		found, _, err := p.control("city-a").Check(t.Context()) // only the first check of a session is always complete
+		if err != nil || !slices.EqualFunc(texts(found.Obstacles), want, strings.Contains) {
+			t.Errorf("%s: found %q, %v, expected %q", statement, found.Obstacles, err, want)
+		}
+	}
+	const remedy = "ALTER SUBSCRIPTION feed SET (synchronous_commit = on)"
+	expect("CREATE SUBSCRIPTION feed CONNECTION 'host=/missing' PUBLICATION prices WITH (connect = false)") // it is disabled
+	expect("ALTER SUBSCRIPTION feed ENABLE", remedy)
+	expect(remedy)
 }
 
 // testFull checks that a server without a free connection is not unreachable.
