@@ -117,15 +117,29 @@ func (d *staged) singleUser(ctx context.Context, statements string, watch func([
 // allowConnections has the effect of database.Control.Fence or Open, without the procedural language of the backup.
 const allowConnections = "UPDATE pg_catalog.pg_database SET datallowconn = %t WHERE " + database.PostgreSQLApplication + "\n"
 
+// privateCollations gets the result of listOtherCollations.
+const privateCollations = "pharos-private.collations"
+
+// listOtherCollations returns a statement that writes the names of the databases that this host may sort differently.
+func (d *staged) listOtherCollations() string {
+	const query = "SELECT datname FROM pg_catalog.pg_database WHERE " + database.PostgreSQLApplication + " AND " + database.PostgreSQLOtherCollation
+	escape := strings.NewReplacer(`\`, `\\`, `'`, `''`, "\n", `\n`)
+	return fmt.Sprintf("COPY (%s ORDER BY 1) TO E'%s'\n", query, escape.Replace(filepath.Join(d.path, privateCollations)))
+}
+
 func (*postgreSQL) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings []string, err error) {
 	const next = "pharos: next file of the log"
-	err = d.singleUser(ctx, fmt.Sprintf(allowConnections, false),
+	err = d.singleUser(ctx, fmt.Sprintf(allowConnections, false)+d.listOtherCollations(),
 		func(messages []byte) { o.Progress(Segment * bytes.Count(messages, []byte(next))) },
 		"restore_command=echo "+next+" >&2; false", // all WAL is in pg_wal
 		"recovery_end_command=", "fsync=off", // Replay writes all files to the disk
 		"wal_keep_size=64MB") // the beginning of the new timeline is not stored yet
 	if err = cmp.Or(err, d.checkRecovered()); err != nil {
 		return nil, err
+	}
+	if names, _ := d.ReadFile(privateCollations); len(names) > 0 { // a warning is not worth a failed restore
+		list := strings.ReplaceAll(strings.TrimSpace(string(names)), "\n", ", ")
+		warnings = append(warnings, "this host has another version of the collation, so it can miss rows and accept duplicate keys: rebuild the indexes of database "+list+" with REINDEX DATABASE")
 	}
 	if prepared, _ := fs.ReadDir(d.FS(), "pg_twophase"); len(prepared) > 0 {
 		warnings = append(warnings, "found "+words.Count(len(prepared), "prepared transaction")+": the server needs max_prepared_transactions, and their locks stay until you end them")

@@ -185,6 +185,8 @@ func TestPreparePostgreSQL(t *testing.T) {
 		return strings.TrimSpace(string(out)), err
 	}
 	source.sql("CREATE DATABASE shop")
+	source.sql("CREATE DATABASE former")
+	source.sql("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'former'") // as on a host with another C library
 	for _, setting := range []string{
 		"archive_mode = on", "archive_command = 'touch " + target.dir + "/reached'", "shared_preload_libraries = missing", "synchronous_standby_names = b", "port = 1",
 	} {
@@ -205,7 +207,11 @@ func TestPreparePostgreSQL(t *testing.T) {
 		t.Errorf("found %v, expected that the settings of the host are checked", err)
 	}
 	target.run("sh", "-c", `echo "session_preload_libraries = 'missing'" > data/postgresql.auto.conf`)
-	if done := p.install(c); len(done.Warnings) != 1 || !strings.Contains(done.Warnings[0], "archive_command") || !strings.Contains(done.Warnings[0], "session_preload") {
+	done := p.install(c)
+	if len(done.Warnings) != 2 || !strings.Contains(done.Warnings[0], "indexes of database former") {
+		t.Fatalf("found the warnings %q, want two, the first about the collation", done.Warnings)
+	}
+	if !strings.Contains(done.Warnings[1], "archive_command") || !strings.Contains(done.Warnings[1], "session_preload") {
 		t.Errorf("found the warnings %q, want one about the settings", done.Warnings)
 	}
 	target.start()

@@ -62,6 +62,31 @@ func (p postgres) testReview() {
 	control.Close()
 }
 
+// TestOtherCollationIsNamed gives a database and an index the versions of another library than that of the hosts.
+func TestOtherCollationIsNamed(t *testing.T) {
+	tier.Soak(t, 5*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	control := p.control("city-a")
+	expect := func(want ...string) {
+		t.Helper()
+		var found database.Review
+		err := p.network.hosts["edge"].Do(func() (err error) { // it opens further connections
+			found, err = control.Review(t.Context())
+			return err
+		})
+		if err != nil || len(found.Obstacles) > 0 || !slices.EqualFunc(texts(found.Risks), want, strings.Contains) {
+			t.Errorf("found %q, %v, expected only the risks %q", found, err, want)
+		}
+	}
+	p.sql("city-a", "\\c shop\nCREATE COLLATION former (locale = 'C', version = '1.0'); CREATE TABLE users (name text COLLATE former)")
+	expect() // no index uses it
+	p.sql("city-a", "\\c shop\nCREATE INDEX ON users (name)")
+	expect("10.1.0.1 has other versions of collations than the indexes of database shop (former)")
+	p.sql("city-a", "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'shop'")
+	expect("of database shop (default, former)")
+}
+
 // TestSubscriptionMustWait expects an obstacle of the pair while a subscription confirms rows that the replica lacks.
 func TestSubscriptionMustWait(t *testing.T) {
 	tier.Soak(t, 5*time.Second)
