@@ -52,7 +52,7 @@ func checkAdmin(ctx context.Context, d Config, m Member) (obstacles, risks []wor
 	list = append(list, review.Obstacles...)
 	if err == nil && d.Failover != nil && slices.Contains(d.Failover.Pair[:], m.Site) {
 		var pair PairState
-		pair, err = c.Pair(ctx)
+		pair, _, err = c.Check(ctx) // Pair has only a part of the obstacles
 		list = append(list, pair.Obstacles...)
 	}
 	return distinct(list), review.Risks, err
