@@ -264,7 +264,7 @@ func pgDelay(r row, replica State) *words.Obstacle {
 	return nil
 }
 
-// pgAllowConnections changes the databases of applications. Its second parameter handles the error of one database.
+// pgAllowConnections changes the databases of applications. Its second parameter can handle the error of one database.
 const pgAllowConnections = `
 SET LOCAL synchronous_commit = local; -- a synchronous replica that is down would block this forever
 SET LOCAL transaction_read_only = off; -- despite default_transaction_read_only
@@ -275,16 +275,17 @@ BEGIN
   FOR d IN SELECT datname FROM ` + pgApplications + ` a WHERE datallowconn <> %[1]t LOOP
     BEGIN
       EXECUTE format('ALTER DATABASE %%I ALLOW_CONNECTIONS %[1]t', d);
-    EXCEPTION WHEN OTHERS THEN %[2]s;
+      %[2]s
     END;
   END LOOP;
 END $$`
 
 // allowConnections changes every database that it can, and returns the error of the first other one.
 func (c pgControl) allowConnections(ctx context.Context, allow bool) error {
-	_, err := c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, "RAISE"))
+	// A handler needs a subtransaction, with which pharos.commits_since would take a fence for a lost transaction.
+	_, err := c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, ""))
 	if err != nil { // that has changed none
-		_, _ = c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, "NULL"))
+		_, _ = c.query(ctx, fmt.Sprintf(pgAllowConnections, allow, "EXCEPTION WHEN OTHERS THEN NULL;"))
 	}
 	return err
 }
