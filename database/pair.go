@@ -3,6 +3,9 @@ package database
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +36,8 @@ type PairState struct {
 	Identity string
 	// Own changes with each transaction that the server writes itself. It is "" if the engine has no WritableReplicas.
 	Own string
+	// Collations has the versions of the default collations of PostgreSQL's databases.
+	Collations Collations
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.
 	Obstacles []words.Obstacle
 }
@@ -47,6 +52,21 @@ func (p PairState) Reaches(written, applied Position) (connects, overwrites bool
 		return false, false
 	}
 	return primary.LSN >= replica.LSN-replica.LSN%p.Segment, applied != nil && primary.LSN+checkpointSize >= replica.LSN
+}
+
+// Collations maps each version of a collation that a database has recorded to the version on the host of a server.
+type Collations map[string]string
+
+// Differ returns the obstacle of a replica that may sort text differently than its primary, or nil.
+// The recorded versions can't tell that: they stay outdated on all members after an upgrade of all hosts.
+func (c Collations) Differ(primary Collations) *words.Obstacle {
+	for _, recorded := range slices.Sorted(maps.Keys(c)) {
+		if other, shared := primary[recorded]; shared && other != c[recorded] {
+			cause := fmt.Sprintf("its host has the version %q of a collation, and that of the primary %q, so that it could miss rows and accept duplicate keys", c[recorded], other)
+			return new(words.NewObstacle(cause, "give both members the same release of the operating system, and restart their servers"))
+		}
+	}
+	return nil
 }
 
 // pairController has the methods of a controller for a member of a pair.

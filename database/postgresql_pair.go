@@ -3,6 +3,7 @@ package database
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -54,8 +55,13 @@ const pgPair = `
 SELECT current_setting('synchronous_standby_names') AS names, ` + pgNames + `,
   (SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS waiting, (SELECT system_identifier FROM pg_control_system()) AS identity,
   extract(epoch FROM pg_postmaster_start_time()) AS boot, timeline_id AS timeline, checkpoint_lsn AS checkpoint,
-  pg_size_bytes(current_setting('wal_segment_size')) AS segment
+  pg_size_bytes(current_setting('wal_segment_size')) AS segment, (` + pgCollations + `) AS collations
 FROM pg_control_checkpoint()`
+
+// pgCollations returns Collations as JSON. It asks only for the oldest database with each version, because a pair is checked often.
+const pgCollations = `
+SELECT coalesce(json_object_agg(datcollversion, pg_database_collation_actual_version(oid)), '{}')
+FROM (SELECT datcollversion, min(oid) AS oid FROM ` + pgApplications + ` a WHERE datcollversion IS NOT NULL GROUP BY datcollversion) d`
 
 // checkpointSize is more than the bytes of log from the start of a checkpoint to its end.
 const checkpointSize = 256
@@ -109,10 +115,12 @@ func (c pgControl) pair(ctx context.Context) (PairState, error) {
 	timeline, err2 := strconv.ParseUint(r["timeline"], 10, 32)
 	checkpoint, err3 := parseLSN(r["checkpoint"]) // both a shutdown and the recovery after a crash end with one
 	segment, err4 := strconv.ParseUint(r["segment"], 10, 64)
+	var collations Collations
+	err5 := json.Unmarshal([]byte(r["collations"]), &collations)
 	return PairState{
 		Waits: r["names"] != "", Waiting: waiting, Identity: r["identity"], Obstacles: obstacles,
-		Boot: r["boot"], Resumed: WAL{uint32(timeline), checkpoint + checkpointSize}, Segment: segment,
-	}, cmp.Or(err1, err2, err3, err4)
+		Boot: r["boot"], Resumed: WAL{uint32(timeline), checkpoint + checkpointSize}, Segment: segment, Collations: collations,
+	}, cmp.Or(err1, err2, err3, err4, err5)
 }
 
 // pairSettings returns the result of pgPair, and the obstacles that WaitFor can't remove.

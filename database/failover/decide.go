@@ -352,6 +352,10 @@ func (v view) obstacles(primary policy.SiteID) []Obstacle {
 	if low := r.Limits.Below(p.Limits, primary); low != nil && r.current {
 		add(true, Obstacle{Reason: Setting, Site: replica, Detail: low.Cause(), Remedy: low.Next()})
 	}
+	// Nobody would rebuild its indexes before the applications write.
+	if other := r.pair.Collations.Differ(p.pair.Collations); other != nil && r.current {
+		add(true, Obstacle{Reason: Setting, Site: replica, Detail: other.Cause(), Remedy: other.Next()})
+	}
 	for _, site := range v.failover.Pair {
 		for _, m := range v.wrongSettings(site) {
 			add(true, Obstacle{Reason: Setting, Site: site, Detail: m.Text, Error: m.Error, Remedy: m.Remedy})

@@ -79,6 +79,16 @@ func TestDecide(t *testing.T) {
 			v.edit(cityA, func(m *memberView) { m.Limits = database.Limits{100} })
 			v.edit(cityB, func(m *memberView) { m.Limits = database.Limits{200} })
 		}, "claim city-b |"},
+		{"primary down, with another C library", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityA, func(m *memberView) { m.pair.Collations = database.Collations{"2.36": "2.36"} })
+			v.edit(cityB, func(m *memberView) { m.pair.Collations = database.Collations{"2.36": "2.41"} })
+		}, "| setting"},
+		{"primary down, after an upgrade of both hosts and with a new database", func(v *view) {
+			v.lose(cityA)
+			v.edit(cityA, func(m *memberView) { m.pair.Collations = database.Collations{"2.36": "2.41", "2.41": "2.41"} })
+			v.edit(cityB, func(m *memberView) { m.pair.Collations = database.Collations{"2.36": "2.41"} })
+		}, "claim city-b |"},
 		{"silent for a minority", func(v *view) { v.silent(cityA, time.Hour, "b") }, "|"},
 		{"silent too briefly", func(v *view) { v.silent(cityA, 1900*time.Millisecond, "a", "b", "r") }, "|"},
 		{"silent for less than a long after", func(v *view) {

@@ -85,6 +85,58 @@ func TestOtherCollationIsNamed(t *testing.T) {
 	expect("10.1.0.1 has other versions of collations than the indexes of database shop (former)")
 	p.sql("city-a", "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'shop'")
 	expect("of database shop (default, former)")
+	pair, err := control.Pair(t.Context())
+	if actual, listed := pair.Collations["1.0"]; err != nil || !listed || actual == "1.0" {
+		t.Errorf("found %q, %v, expected the version of the host for 1.0", pair.Collations, err)
+	}
+}
+
+// TestCommandsNameRisksOfPair expects the collations and the subscriptions where an operator looks.
+func TestCommandsNameRisksOfPair(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	e := createPostgreSQLPlan(t)
+	p := startPair(t, e, pairConfig)
+	p.stopClients()
+	names := func(text string, command ...string) {
+		t.Helper()
+		testkit.Eventually(t, func() error {
+			out, _ := p.pharos("city-b", "", command...) // a finding is a failure
+			if !strings.Contains(strings.Join(strings.Fields(out), " "), text) {
+				return fmt.Errorf("%s: expected %q, found\n%s", command, text, out)
+			}
+			return nil
+		})
+	}
+	e.sql("city-a", "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'shop'")
+	const collations = "has other versions of collations than the indexes of database shop"
+	names(collations, "doctor", "databases")
+	names(collations, "databases", "switchover", "orders", "--to", "city-b", "--dry-run")
+
+	e.sql("city-a", "\\c shop\nCREATE SUBSCRIPTION feed CONNECTION 'host=/missing' PUBLICATION prices WITH (connect = false); ALTER SUBSCRIPTION feed ENABLE")
+	const subscription = "synchronous_commit is off for subscription feed"
+	names(subscription, "databases", "orders")
+	names(subscription, "doctor", "databases")
+}
+
+// TestFenceIsNoLostTransaction searches the log of a primary from a position before its fence.
+func TestFenceIsNoLostTransaction(t *testing.T) {
+	tier.Soak(t, 5*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	o := &operator{postgres: p}
+	o.lock("city-a")
+	defer o.close()
+	former := o.members["city-a"]
+	before, err := former.InspectRole(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := former.Fence(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if found, err := former.Errant(t.Context(), before.Written); found != "" || err != nil {
+		t.Errorf("found %q, %v, expected no transaction", found, err)
+	}
 }
 
 // TestSubscriptionMustWait expects an obstacle of the pair while a subscription confirms rows that the replica lacks.
