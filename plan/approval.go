@@ -46,7 +46,7 @@ type Approval struct {
 func (a Approval) key() string { return a.Run + "/" + a.User.Name }
 
 // withTerms returns a question of a run as the operators of a plan must confirm it. q may be nil.
-// healthy reports that an unplanned run leaves services that work: an approval from an outage must not outlast it.
+// healthy reports that an unplanned run leaves endpoints that have not failed: an approval from an outage must not outlast it.
 func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 	if q == nil {
 		return nil
@@ -66,7 +66,7 @@ func (r *Run) withTerms(q *Question, p Plan, healthy bool) *Question {
 		move = fmt.Sprintf("It replaces the data of %s at %s.", cmp.Or(r.Dataset, NameServices(r.Services)), r.To)
 	}
 	if healthy {
-		move += " No failure of the services is detected."
+		move += " Some endpoints of the services may still work at the source: see pharos status."
 	}
 	asked.Method, asked.Group = move+words.Prefix(" ", q.Method), r.groupID()
 	if r.Group == nil {

@@ -337,6 +337,14 @@ func TestEveryTimeOfARequestIsShownAndApproved(t *testing.T) {
 	}
 }
 
+// One endpoint that works is no proof that the other services or the database do.
+func TestQuestionDeniesNoFailure(t *testing.T) {
+	q := (&Run{}).withTerms(&Question{}, Plan{Approvals: 2}, true)
+	if strings.Contains(q.Method, "No failure") || !strings.Contains(q.Method, "may still work") {
+		t.Errorf("found %q", q.Method)
+	}
+}
+
 // The command restore starts a run of the kind failover, for a dataset or for a plan.
 func TestSecondOperatorReadsOfARestore(t *testing.T) {
 	for _, q := range []Request{{Kind: Failover, Dataset: "uploads"}, {Kind: Failover, Plan: "rewind"}} {
