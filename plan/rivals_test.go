@@ -115,7 +115,7 @@ func TestRivalOfTheReplica(t *testing.T) {
 		earlier time.Duration // than the loss, remote has become a primary
 		text    string
 	}{
-		"a failover may have promoted it": {0, "remote has become a primary, so no member is promoted until all voters answer"},
+		"a failover may have promoted it": {0, "remote has become a primary, so no member is promoted until all voters answer, and perhaps not even then"},
 		"it was one beside the primary":   {15 * time.Second, "primary at city-b"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -120,7 +120,7 @@ func (o *owner) addOutage(s *Status, v view, d decision, now time.Time) {
 	case outage == Contested: // no voter may be trying to open it
 		o.contested = staysFenced(site, "follows "+v.members[site].Follows)
 	case d.stuck && v.rival(d.primary) != "":
-		o.contested = fmt.Errorf("%s has become a primary, so no member is promoted until all voters answer", v.rival(d.primary))
+		o.contested = fmt.Errorf("%s has become a primary, so no member is promoted until all voters answer, and perhaps not even then", v.rival(d.primary))
 	case errors.Is(failed, errStaysFenced):
 		o.contested = failed
 	case !v.mayHaveMoved(d):
