@@ -33,11 +33,20 @@ func (s *Settings) checkSigning(loaded map[string]*zones.Zone) (errs, warns []fi
 		case fault == "":
 		case signed[name]:
 			errs = append(errs, finding{at, fmt.Sprintf("%s is below the signed zone %s, and %s", spec.Name, name, fault)})
+		case isMissing(loaded[name], spec.Name[above:]):
+			warns = append(warns, finding{at, fmt.Sprintf("%s does not exist, so strict resolvers deny %s below it: add NS records for that zone to the file of %s",
+				spec.Name[above:], spec.Name, name)})
 		default:
 			warns = append(warns, finding{at, fmt.Sprintf("correct this before you sign %s: %s is below it, and %s", name, spec.Name, fault)})
 		}
 	}
 	return errs, warns
+}
+
+// isMissing reports whether a zone answers a canonical name with NXDOMAIN, which also denies the names below it (RFC 8020).
+func isMissing(z *zones.Zone, name string) bool {
+	owner, _ := zones.NameToWire(name) // the name is canonical
+	return z.Lookup(owner, dns.TypeNS).Kind == zones.NXDomain
 }
 
 // delegationFault returns why validating resolvers reject a child if its parent is signed, or "".
