@@ -34,8 +34,22 @@ func (d *deployment) plainName(name string) policy.PlainName {
 	case z.served == nil:
 		return policy.PlainName{Zone: z.Spec.Name, Unserved: true}
 	default:
-		return z.served.Plain(name)
+		plain := z.served.Plain(name)
+		plain.Hints = d.hasHintsFor(name)
+		return plain
 	}
+}
+
+// hasHintsFor reports whether a record in any served zone has address hints for a canonical name.
+func (d *deployment) hasHintsFor(name string) bool {
+	for i := range d.zones {
+		if served := d.zones[i].served; served != nil {
+			if _, found := served.HintFor(name); found {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // probeConfig returns the settings of health checks, which read the zones that are served then.

@@ -377,6 +377,21 @@ func TestAddressHintsBypassSteering(t *testing.T) {
 	r.wantAlarm("zone/shop.example.", false)
 }
 
+// An override warns of the hints that plainName finds.
+func TestAddressHintsInAnotherZone(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.withOther()
+	r.writeZone(1, "app IN HTTPS 1 a.other.example. ipv4hint=192.0.2.1\n")
+	r.writeOther(10, "a IN A 192.0.2.1\nb IN A 192.0.2.2\n")
+	r.start()
+	for name, want := range map[string]bool{"a.other.example.": true, "b.other.example.": false} {
+		if got := r.node.state().running.plainName(name).Hints; got != want {
+			t.Errorf("%s has hints: %t, expected %t", name, got, want)
+		}
+	}
+}
+
 // Only one comparison at a time has files in memory.
 func TestOneComparisonAtATime(t *testing.T) {
 	t.Parallel()
