@@ -118,6 +118,11 @@ func changeShare(change *backup.Change) string {
 	return fmt.Sprintf("%.1f%%", share)
 }
 
+// isOfLateCopy reports whether a recovery point is the backup of a copy that was well behind its source.
+func isOfLateCopy(p backup.Point) bool {
+	return !p.CopiedTo.IsZero() && p.Time.Sub(p.CopiedTo) > time.Minute
+}
+
 func (p *page) points(found replication.Restorable, now time.Time) {
 	points, amount := found.Points, "SENT"
 	if found.Changes != nil {
@@ -152,6 +157,11 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 			state = cs(yellow, one.DependencyText())
 		case one.Verified:
 			state = cs(green, "verified")
+		case isOfLateCopy(one):
+			state = c("not verified")
+		}
+		if isOfLateCopy(one) {
+			state.text += c(", files as of " + backup.FormatTime(one.CopiedTo)).text
 		}
 		files := words.Thousands(one.Files)
 		if methods {

@@ -10,6 +10,16 @@ import (
 	"github.com/scloudstack/pharos/replication"
 )
 
+func TestListNamesTheTimeOfALateCopy(t *testing.T) {
+	var out strings.Builder
+	points := []backup.Point{{Time: noon}, {Time: noon.Add(-2 * time.Hour)}}
+	points[0].CopiedTo, points[1].CopiedTo = noon.Add(-time.Hour), points[1].Time.Add(-time.Second)
+	(&app{err: &out, getenv: wide}).errPage().points(replication.Restorable{Points: points}, noon)
+	if text := out.String(); !strings.Contains(text, "files as of 2026-11-23 11:00:00") || strings.Count(text, "as of") != 1 {
+		t.Errorf("found %s", text)
+	}
+}
+
 func TestWarningOfInconsistentPoint(t *testing.T) {
 	point := func(hoursAgo time.Duration, changed ...string) backup.Point {
 		p := backup.Point{Time: noon.Add(-hoursAgo*time.Hour + time.Millisecond)}
