@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -43,9 +44,15 @@ func (d *doctor) contents() {
 		})
 		for _, l := range ds.Stores() {
 			path := d.Settings.Replication.LocalDirectory(l)
-			getsCopies := l.Name != ds.Source.Name || d.hasApplicationFolder(l)
-			if ds.Points == nil && path != "" && getsCopies {
-				d.startAll("volumes of "+ds.Name, func(context.Context) []Finding { return innerVolumes(ds, l) })
+			isSource := l.Name == ds.Source.Name
+			effect := "whose files can count as deleted when it is missing"
+			if ds.Points == nil && (!isSource || d.hasApplicationFolder(l)) {
+				effect = "to which no copy can be written"
+			}
+			isOwnCopy := ds.Points == nil && path != ""
+			isBackedUp := ds.Points != nil && isSource && d.copies(ds)
+			if isOwnCopy || isBackedUp {
+				d.startAll("volumes of "+ds.Name, func(context.Context) []Finding { return innerVolumes(ds, l, effect) })
 			}
 		}
 	}
@@ -135,9 +142,9 @@ func leadsOutside(link string, covered []string) bool {
 	return isFolder && !slices.ContainsFunc(covered, func(folder string) bool { return safepath.Within(target, folder) })
 }
 
-// innerVolumes returns a warning if volumes are mounted in a store where it gets the copies of a dataset. Copies are
-// written in store.Folder and then renamed, which works only within one mount.
-func innerVolumes(ds replication.Dataset, l replication.Location) []Finding {
+// innerVolumes returns a warning with an effect if volumes are mounted inside of a dataset. Copies are written in
+// store.Folder and then renamed, which works only within one mount.
+func innerVolumes(ds replication.Dataset, l replication.Location, effect string) []Finding {
 	root, found := realFolder(l.Dir)
 	if !found {
 		return nil
@@ -156,6 +163,6 @@ func innerVolumes(ds replication.Dataset, l replication.Location) []Finding {
 	if len(volumes) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("the store %s has a volume at %s, to which no copy can be written", l.Name, words.And(volumes))
+	text := fmt.Sprintf("%s has a volume at %s, %s", cmp.Or(l.Name, l.Dir), words.And(volumes), effect)
 	return []Finding{{Result: Warning, Text: text, Remedy: volumeRemedy}}
 }

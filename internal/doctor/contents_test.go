@@ -46,7 +46,7 @@ datasets: {files: {from: east, to: west, exclude: [cache/]}}`)
 		row{"contents of files", Warning, "it seems to have an embedded database, in app.db-wal and kahadb/db.redo: ...", databaseRemedy})
 }
 
-func TestVolumeInsideOfATarget(t *testing.T) {
+func TestVolumeInsideOfADataset(t *testing.T) {
 	tier.System(t)
 	f := newFolder(t)
 	for _, point := range []string{"east/archive", "west/files/archive", "west/files/cache", "west/other"} {
@@ -60,5 +60,13 @@ datasets: {files: {from: east, to: west/files/, exclude: [cache/]}}`)
 	expect(t, in, "stores",
 		row{"source of files", OK, "east can be listed", ""},
 		row{"west", OK, "can be written: ...", ""},
-		row{"volumes of files", Warning, "the store west has a volume at files/archive, ...", volumeRemedy})
+		row{"volumes of files", Warning, "east has a volume at archive, whose files can count as deleted ...", volumeRemedy},
+		row{"volumes of files", Warning, "west has a volume at files/archive, to which no copy ...", volumeRemedy})
+
+	in = f.load(single("replicate") + "stores: {vault: {node: a, dir: $DIR/west/other}}\nencryption: {key_file: recovery.key}\n" +
+		"datasets: {files: {from: {node: a, path: $DIR/east}, to: vault}}")
+	expect(t, in, "stores",
+		row{"source of files", OK, "...", ""},
+		row{"vault", OK, "...", ""},
+		row{"volumes of files", Warning, "... has a volume at archive, whose files can count as deleted ...", volumeRemedy})
 }
