@@ -33,10 +33,6 @@ FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_d
     coalesce(nullif(concat_ws(' IN DATABASE ', quote_ident(rolname), quote_ident(datname)), ''), 'ALL') AS object) n
 WHERE c ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'
 UNION ALL
-SELECT format('synchronous_commit is %s for subscription %I, so that its publisher discards changes that the replica may lack', subsynccommit, subname),
-  format('run ALTER SUBSCRIPTION %I SET (synchronous_commit = on) in database %I on the primary', subname, datname)
-FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled AND subsynccommit !~* '^(on|true|yes|1|remote_apply)$'
-UNION ALL
 SELECT format('the replicas at %s share the name %L, so that each can confirm commits for the other', string_agg(DISTINCT host(client_addr), ' and '), lower(application_name)),
   '` + pgRename + `'
 FROM pg_stat_replication WHERE flush_lsn IS NOT NULL AND application_name NOT IN ('pharos', 'pg_basebackup')
@@ -44,6 +40,13 @@ GROUP BY lower(application_name) HAVING count(DISTINCT client_addr) > 1
 UNION ALL
 SELECT format('recovery_min_apply_delay is %s, and a promotion waits for it', setting), 'set it to 0, and reload the server'
 FROM current_setting('recovery_min_apply_delay') setting WHERE setting <> '0' AND pg_is_in_recovery()`
+
+// pgHastySubscriptions returns the same for the subscriptions that acknowledge changes before a replica has them.
+// WaitFor does not refuse for them: their remedy needs a session in a database that is fenced then.
+const pgHastySubscriptions = `
+SELECT format('synchronous_commit is %s for subscription %I, so that its publisher discards changes that the replica may lack', subsynccommit, subname) AS cause,
+  format('run ALTER SUBSCRIPTION %I SET (synchronous_commit = on) in database %I on the primary', subname, datname) AS next
+FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled AND subsynccommit !~* '^(on|true|yes|1|remote_apply)$'`
 
 const pgRename = "give each member its own cluster_name and restart it, or its own application_name in primary_conninfo"
 
@@ -128,12 +131,17 @@ func (c pgControl) pairSettings(ctx context.Context) (settings row, obstacles []
 	if settings, err = one(c.query(ctx, pgPair)); err != nil {
 		return nil, nil, err
 	}
-	obstacles, err = c.reviewPair(ctx, false)
+	obstacles, err = c.queryObstacles(ctx, pgPairObstacles)
 	return settings, append(obstacles, nameObstacles(ownName(settings))...), err
 }
 
 func (c pgControl) reviewPair(ctx context.Context, _ bool) ([]words.Obstacle, error) {
-	rows, err := c.query(ctx, pgPairObstacles)
+	return c.queryObstacles(ctx, pgPairObstacles+"\nUNION ALL"+pgHastySubscriptions)
+}
+
+// queryObstacles runs a query with the columns cause and next.
+func (c pgControl) queryObstacles(ctx context.Context, query string) ([]words.Obstacle, error) {
+	rows, err := c.query(ctx, query)
 	return words.Each(rows, func(r row) words.Obstacle { return words.NewObstacle(r["cause"], r["next"]) }), err
 }
 

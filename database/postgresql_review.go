@@ -50,6 +50,13 @@ func (c pgControl) review(ctx context.Context) (Review, error) {
 	if slots["names"] != "" {
 		found.LeftBehind = append(found.LeftBehind, fmt.Sprintf("logical replication slots will not exist at the new primary (%s): create them there, and copy the data of their subscribers again", slots["names"]))
 	}
+	subscriptions, err := c.queryObstacles(ctx, pgHastySubscriptions)
+	if err != nil {
+		return found, err
+	}
+	for _, o := range subscriptions {
+		found.LeftBehind = append(found.LeftBehind, o.Cause()+": after a failover, copy its tables again, whatever loss the run states")
+	}
 	databases, err := c.query(ctx, "SELECT datname FROM "+pgApplications+" d WHERE datallowconn ORDER BY datname")
 	for _, d := range databases {
 		r, err := c.contents(ctx, d["datname"])

@@ -155,6 +155,16 @@ func TestSubscriptionMustWait(t *testing.T) {
 	const remedy = "ALTER SUBSCRIPTION feed SET (synchronous_commit = on)"
 	expect("CREATE SUBSCRIPTION feed CONNECTION 'host=/missing' PUBLICATION prices WITH (connect = false)") // it is disabled
 	expect("ALTER SUBSCRIPTION feed ENABLE", remedy)
+	err := p.network.hosts["edge"].Do(func() error { // it opens further connections
+		found, err := p.control("city-a").Review(t.Context())
+		if !strings.Contains(strings.Join(found.LeftBehind, "; "), "for subscription feed") {
+			t.Errorf("a run would not warn of the subscription: %q", found.LeftBehind)
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
 	expect(remedy)
 }
 
