@@ -83,3 +83,18 @@ func TestMissingVolumeOfFormerSource(t *testing.T) {
 		w.expectAll("other=1 volume/x=1")
 	})
 }
+
+// TestExcludedVolumeIsNotMissing follows the advice of the doctor after a move. Late changes must still be collected.
+func TestExcludedVolumeIsNotMissing(t *testing.T) {
+	tier.System(t)
+	visit(t, func(t *testing.T, w *town) {
+		w.mountVolume(t, "a", "volume")
+		w.put("a", "other=1", "volume/x=1")
+		time.Sleep(3 * twoTurns)
+		w.move("b")
+		setExclude(t, w.r, "/volume/")
+		w.put("a", "other=late")
+		time.Sleep(2 * twoTurns)
+		w.expectAll("other=late volume/x=1")
+	})
+}

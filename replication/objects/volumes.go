@@ -24,7 +24,9 @@ func (s *survey) noteVolume(o store.Object) {
 
 // missingVolumes returns the former mount points of a store that are no mount points in its listing.
 func (r *Pass) missingVolumes(name string, listed survey) []string {
-	return slices.DeleteFunc(slices.Clone(r.volumes[name]), func(key string) bool { return slices.Contains(listed.volumes, key) })
+	return slices.DeleteFunc(slices.Clone(r.volumes[name]), func(key string) bool {
+		return slices.Contains(listed.volumes, key) || r.opts.Exclude.Covers(key) // listings omit excluded folders
+	})
 }
 
 // unmountedSource returns a reason not to apply the changes if one of them is in a missing volume of the source.
