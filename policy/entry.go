@@ -213,6 +213,9 @@ type ActiveMetro struct {
 	// Site is the site that a run of a plan chose; "" if there is none. A failover service prefers it
 	// to the other sites of the metro until an operator orders a return.
 	Site SiteID `json:"site,omitempty"`
+	// Away is set unless the order is a failback: the service would have another metro without it.
+	// The configuration can't tell that once the service has left it.
+	Away bool `json:"away,omitzero"`
 }
 
 // RunEffect is the part of a run that affects answers. The value of KindRun has more fields.

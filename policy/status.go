@@ -27,6 +27,7 @@ type Status struct {
 	Drains    []DrainStatus     `json:"drains"`
 	Gates     []GateStatus      `json:"gates"`
 	Suspended []SuspendedStatus `json:"suspended"`
+	Stray     []StrayStatus     `json:"stray,omitzero"`
 	Conflicts []ConflictStatus  `json:"conflicts"`
 	Acks      []AckStatus       `json:"acks"`
 	// ClockDoubt is the reason why the node deletes and expires nothing by age; "" if it does.
@@ -313,6 +314,20 @@ type SuspendedStatus struct {
 	Author string `json:"author"`
 	Why    string `json:"why"`
 }
+
+// StrayStatus is a failover or a declared loss whose service or site is not configured, as after a
+// rename. It is listed until an operator acknowledges its alarm.
+type StrayStatus struct {
+	Kind   Kind      `json:"kind"`
+	Key    string    `json:"key"`
+	Metro  MetroID   `json:"metro,omitzero"` // of a failover
+	Author string    `json:"author"`
+	Given  time.Time `json:"given"`
+	Why    string    `json:"why"`
+}
+
+// OrderCause returns the cause of the alarms about an order.
+func OrderCause(kind Kind, key string) string { return "order/" + string(kind) + "/" + key }
 
 // ConflictStatus is an order that lost against a later order for the same object. Neither author
 // had seen the other order.

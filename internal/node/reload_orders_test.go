@@ -49,3 +49,46 @@ func TestDrainLosesItsObject(t *testing.T) {
 		})
 	}
 }
+
+// A restart shows no warnings, so a failover or a loss that it ends needs an alarm.
+func TestRestartAfterRenameRaisesAnAlarm(t *testing.T) {
+	t.Parallel()
+	failover := policy.Order{Kind: policy.KindActiveMetro, Key: "service/shop", Metro: "far"}
+	failback := policy.Order{Kind: policy.KindActiveMetro, Key: "service/shop", Metro: "city"}
+	loss := policy.Order{Kind: policy.KindSiteLost, Key: "city-b"}
+	service := []string{"  shop:", "  store:"}
+	for name, c := range map[string]struct {
+		orders []policy.Order
+		rename []string
+		cause  string
+		alarm  bool
+	}{
+		"failover": {[]policy.Order{failover}, service, "order/active-metro/shop", true},
+		"metro":    {[]policy.Order{failover}, []string{"  shop:", "  store:", "metro: far", "metro: west"}, "order/active-metro/shop", true},
+		"failback": {[]policy.Order{failover, failback}, service, "order/active-metro/shop", false},
+		"loss":     {[]policy.Order{loss}, []string{"city-b", "city-c"}, "order/site-lost/city-b", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.start()
+			for _, o := range c.orders {
+				if _, err := r.order(o); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r.wantAlarm(c.cause, false)
+			r.edit(c.rename...)
+			r.restart()
+			r.wantAlarm(c.cause, c.alarm)
+			if !c.alarm {
+				return
+			}
+			if _, err := r.order(policy.Order{Kind: policy.KindAck, Key: c.cause}); err != nil {
+				t.Fatal(err)
+			}
+			r.wantAlarm(c.cause, false)
+			r.restart()
+			r.wantAlarm(c.cause, false)
+		})
+	}
+}

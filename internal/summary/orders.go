@@ -15,7 +15,7 @@ func (v *view) orderProblems() []Problem {
 	var list []Problem
 	add := func(code policy.AlarmCode, kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
 		list = append(list, Problem{
-			Code: code, Cause: "order/" + string(kind) + "/" + key, Severity: policy.Warning, Since: since,
+			Code: code, Cause: policy.OrderCause(kind, key), Severity: policy.Warning, Since: since,
 			Fault:  policy.Fault{Title: title},
 			Advice: text,
 			next:   next,
@@ -35,6 +35,12 @@ func (v *view) orderProblems() []Problem {
 			add(policy.AlarmOrderExpiring, policy.KindDrain, d.Key, fmt.Sprintf("The drain of %s ends at %s", object(d.Key), v.minute(d.Expires)),
 				fmt.Sprintf("Then %s can get traffic again.", shorten(d.Frees)), &policy.Order{Kind: policy.KindDrain, Key: d.Key, For: 4 * time.Hour}, d.Given)
 		}
+	}
+	for _, o := range v.Stray {
+		subject := either(o.Kind == policy.KindSiteLost, "declared loss of "+o.Key, fmt.Sprintf("failover of %s to %s", o.Key, o.Metro))
+		ack := &policy.Order{Kind: policy.KindAck, Key: policy.OrderCause(o.Kind, o.Key)}
+		add(policy.AlarmOrderIneffective, o.Kind, o.Key, fmt.Sprintf("The %s by %s has no effect", subject, o.Author),
+			words.Capital(o.Why)+". After a rename, give the order again with the new name. Then acknowledge this alarm to end it.", ack, o.Given)
 	}
 	for _, o := range v.Suspended {
 		noun := either(o.Kind == policy.KindSiteLost, "loss", string(o.Kind))

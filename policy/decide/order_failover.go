@@ -52,7 +52,8 @@ func (failoverKind) entry(s *State, o policy.Order, e *policy.Entry) error {
 	if why := s.failoverObstacle(svc, o.Metro, o.Site); why != "" {
 		return fmt.Errorf("service %s can't fail over to metro %s: %s", scope.Service, o.Metro, why)
 	}
-	e.Key, e.Value = string(scope.Service), encodeValue(policy.ActiveMetro{Metro: o.Metro, Site: o.Site})
+	away := o.Metro != s.ix.services[svc].metro
+	e.Key, e.Value = string(scope.Service), encodeValue(policy.ActiveMetro{Metro: o.Metro, Site: o.Site, Away: away})
 	return nil
 }
 

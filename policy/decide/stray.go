@@ -1,6 +1,7 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -26,8 +27,10 @@ func (s *State) strayOrders() map[policy.EntryKey]string {
 	for site, l := range s.orders.lost {
 		reasons[l.EntryKey()] = s.missingObject(policy.SiteScope(site), vips)
 	}
-	for id := range s.orders.metros {
-		reasons[policy.EntryKey{Kind: policy.KindActiveMetro, Key: string(id)}] = s.missingObject(policy.ServiceScope(id), vips)
+	for key := range s.entries { // orders.metros lacks a failover whose metro was renamed too
+		if key.Kind == policy.KindActiveMetro {
+			reasons[key] = s.missingObject(policy.ServiceScope(policy.ServiceID(key.Key)), vips)
+		}
 	}
 	maps.DeleteFunc(reasons, func(_ policy.EntryKey, reason string) bool { return reason == "" })
 	return reasons
@@ -53,6 +56,38 @@ func (s *State) missingObject(scope policy.Scope, vips func() map[netip.Addr][]i
 		return fmt.Sprintf("vip %s is not an endpoint of any service", scope.VIP)
 	}
 	return ""
+}
+
+// strayStatus returns the stray failovers and losses that need an operator, by kind and key.
+// Overrides and drains have their reason in their own status.
+func (s *State) strayStatus() (list []policy.StrayStatus) {
+	for key, reason := range s.strayOrders() {
+		e := s.entries[key]
+		st := policy.StrayStatus{Kind: e.Kind, Key: e.Key, Author: e.Author, Given: e.Stamp.Time(), Why: reason}
+		matters := false
+		switch e.Kind {
+		case policy.KindActiveMetro:
+			v, _ := decodeValue[policy.ActiveMetro](e)
+			st.Metro = v.Metro
+			matters = v.Away // a failback stays stored, although it changes nothing
+		case policy.KindSiteLost:
+			matters = s.orders.lost[policy.SiteID(e.Key)].suspended == "" // else it has another alarm
+		}
+		if matters && !s.isAcknowledged(e) {
+			list = append(list, st)
+		}
+	}
+	slices.SortFunc(list, func(a, b policy.StrayStatus) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Key, b.Key))
+	})
+	return list
+}
+
+// isAcknowledged reports whether an operator has acknowledged the alarm about an order since it was
+// given. That ends the alarm of a stray order, because a failover can't be cleared.
+func (s *State) isAcknowledged(e policy.Entry) bool {
+	ack, ok := s.standing(policy.EntryKey{Kind: policy.KindAck, Key: policy.OrderCause(e.Kind, e.Key)})
+	return ok && ack.Stamp.Compare(e.Stamp) > 0
 }
 
 // strayWarnings lists the orders that are stray after a reload, but were not before it (s).
