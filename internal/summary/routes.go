@@ -9,7 +9,46 @@ import (
 )
 
 // A node that is only cut off keeps its routes, and may drop its share of the clients of a VIP.
-// The card of its site warns of that, or else the verdict.
+// The card of its site warns of that, or else the verdict. Receivers get only problems, so the node
+// has its own unless its site is unreachable or lost.
+
+// keptRoutes reports the unreachable nodes that may keep their routes while their site works.
+func (v *view) keptRoutes() (list []Problem) {
+	if !v.HasQuorum { // the unreachable nodes may be those that work
+		return nil
+	}
+	for _, m := range v.Members {
+		if !m.MayShareVIP {
+			continue
+		}
+		siteHasProblem := v.isUnreachable(m.Site) || v.site(m.Site).Lost
+		if siteHasProblem || v.drainedInTime(m) {
+			continue
+		}
+		list = append(list, Problem{
+			Code: policy.AlarmNodeIsolated, Cause: "unreachable/" + string(m.Node), Severity: policy.Warning, Since: m.Since,
+			Fault:       policy.Fault{Title: fmt.Sprintf("%s is unreachable, and may keep its routes", m.Node)},
+			Advice:      "It can then drop clients of shared VIPs. If the routers still use it, drain it on that node, or shut down its BGP sessions on the routers.",
+			Command:     "pharos cluster status",
+			Provisional: true, // the other nodes of its site may follow
+		})
+	}
+	return list
+}
+
+// drainedInTime reports whether a node or its site was drained before the last vote of the node,
+// as for maintenance. A later drain has not reached it.
+func (v *view) drainedInTime(m policy.MemberStatus) bool {
+	if m.Age == 0 { // no vote has arrived since the start of this node
+		return false
+	}
+	lastVote := v.Now.Add(-m.Age)
+	return slices.ContainsFunc(v.Drains, func(d policy.DrainStatus) bool {
+		scope := policy.ParseScope(d.Key)
+		covers := scope.Node == m.Node || scope == policy.SiteScope(m.Site)
+		return covers && !d.Suspended && d.Given.Before(lastVote)
+	})
+}
 
 // warnOfRoutes ends the advice of a problem with the warning for its sites.
 func (v *view) warnOfRoutes(p *Problem) {

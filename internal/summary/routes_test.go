@@ -1,8 +1,10 @@
 package summary
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 )
@@ -72,6 +74,36 @@ func TestKeptRoutesWithoutAProblemOfTheSite(t *testing.T) {
 		s := New(st, nil)
 		if first := s.Cards[0]; first.Level != policy.Warning || !strings.Contains(strings.Join(first.Lines, " "), want) {
 			t.Errorf("found %+v, expected a warning with %q", s.Cards, want)
+		}
+	}
+}
+
+// Receivers get only problems, so a node that may keep its routes needs one while its site responds.
+func TestKeptRoutesAreAProblem(t *testing.T) {
+	drain := func(key string, ago time.Duration) func(*policy.Status) {
+		return func(st *policy.Status) { st.Drains = []policy.DrainStatus{{Key: key, Given: noon.Add(-ago)}} }
+	}
+	for name, c := range map[string]struct {
+		change func(*policy.Status)
+		want   bool
+	}{
+		"its site responds":       {func(*policy.Status) {}, true},
+		"its site does not vote":  {func(st *policy.Status) { st.Sites[0].Voting, st.Sites[0].Reachable = false, false }, true},
+		"drained too late":        {drain("node/edge-a2", time.Second), true},
+		"another node is drained": {drain("node/edge-a", time.Hour), true},
+		"drained in time":         {drain("node/edge-a2", time.Hour), false},
+		"its site is drained":     {drain("site/city-a", time.Hour), false},
+		"it shares no VIP":        {func(st *policy.Status) { st.Members[3].MayShareVIP = false }, false},
+		"its site is unreachable": {func(st *policy.Status) { cutOff(st, "city-a") }, false},
+		"its site is lost":        {func(st *policy.Status) { st.Sites[0].Lost = true }, false},
+		"no quorum":               {func(st *policy.Status) { st.HasQuorum = false }, false},
+	} {
+		st := threeSites(1)
+		st.Members = append(st.Members, policy.MemberStatus{Node: "edge-a2", Site: "city-a", MayShareVIP: true, Age: time.Minute})
+		c.change(&st)
+		list := New(st, nil).Problems
+		if found := slices.ContainsFunc(list, func(p Problem) bool { return p.Cause == "unreachable/edge-a2" }); found != c.want {
+			t.Errorf("%s: found %+v, expected the problem: %t", name, list, c.want)
 		}
 	}
 }
