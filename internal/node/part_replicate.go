@@ -58,7 +58,7 @@ func (n *Node) replicatePart(b *builder) (part, error) {
 	return n.supervised(p), nil
 }
 
-// excludeWarnings warns of files that a reload no longer excludes. Each copy notes by itself whether it has them, so the
+// excludeWarnings warns of files that next no longer excludes. Each copy notes by itself whether it has them, so the
 // first target that gets them can't tell that the next source lacks them.
 func excludeWarnings(before, next *config.Settings) (all policy.Problems) {
 	for _, d := range next.Replication.Datasets {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -72,5 +73,34 @@ func TestExcludeWarnings(t *testing.T) {
 		if got := excludeWarnings(settings(c.targets, c.before), settings(c.targets, c.next)); len(got) != c.warnings {
 			t.Errorf("%+v: found %v", c, got)
 		}
+	}
+}
+
+func TestDryRunAndRestartWarnOfExclude(t *testing.T) {
+	t.Parallel()
+	const want = "datasets.photos.exclude leaves out fewer files"
+	var log lockedBuffer
+	r := newRig(t)
+	r.opt.Log = slog.New(slog.NewTextHandler(&log, nil))
+	r.extra = fmt.Sprintf(`    needs: {datasets: [photos]}
+stores:
+  a: {dir: %s, site: city-a, shared: true}
+  b: {dir: %s, site: city-b, shared: true}
+  r: {dir: %s, site: remote, shared: true}
+datasets:
+  photos: {from: a/photos/, to: [b, r], exclude: [/videos/, /cache/]}
+`, t.TempDir(), t.TempDir(), t.TempDir())
+	r.writeConfig()
+	r.edit("a1: {site: city-a}", "a1: {site: city-a, roles: [dns, probe, replicate]}")
+	r.start()
+
+	r.edit("/videos/, ", "")
+	if diff, err := r.node.Diff(t.Context(), ""); err != nil || !strings.Contains(diff.Warnings.Error(), want) {
+		t.Errorf("the dry run: found %v and the warnings %q, expected %q", err, diff.Warnings, want)
+	}
+	r.restart()
+	r.restart() // without a change
+	if count := strings.Count(log.String(), want); count != 1 {
+		t.Errorf("found %q %d times, expected it once:\n%s", want, count, log.String())
 	}
 }

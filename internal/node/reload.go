@@ -269,7 +269,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 		return result, err
 	}
 	result.Names = preview.Names
-	result.Warnings = append(result.Warnings, orderWarnings(settings, preview)...)
+	result.Warnings = slices.Concat(result.Warnings, orderWarnings(settings, preview), excludeWarnings(before.settings, settings))
 	result.Unjudged, err = queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.UncheckedService {
 		return s.UncheckedServices(settings.Policy)
 	})

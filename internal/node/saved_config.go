@@ -87,10 +87,25 @@ func (n *Node) startSettings(given *config.Settings, unsafe bool) (*config.Setti
 		}
 		n.log.Error("can't load the confirmed configuration: the node starts with the one on disk", "error", err)
 	}
+	if err == nil && k.Digest != onDisk.digest() {
+		n.warnOfChanges(k, given)
+	}
 	if err := n.writeSavedConfig(given.DataDir); err != nil {
 		n.log.Warn("can't save a copy of the configuration", "error", err)
 	}
 	return given, time.Time{}
+}
+
+// warnOfChanges logs the warnings about exclude that a reload from the saved files would give.
+func (n *Node) warnOfChanges(saved savedConfig, next *config.Settings) {
+	before, err := saved.load(next.DataDir, n.opt.Load)
+	if err != nil {
+		n.log.Info("can't compare the configuration with the previous one", "error", err)
+		return
+	}
+	for _, w := range excludeWarnings(before, next) {
+		n.log.Warn("configuration", "warning", w.String())
+	}
 }
 
 // configCopies are the files of configurations, in memory. They are guarded by Node.loading.
