@@ -120,7 +120,7 @@ func (p *preparation) install(c replication.Choice) replication.Prepared {
 }
 
 // drill applies the log and serves the result in a process that is not root. It kills that process after use.
-func (p *preparation) drill(c replication.Choice, rows string, use func(address string) error) {
+func (p *preparation) drill(c replication.Choice, name, rows string, use func(address string) error) {
 	t := p.t
 	t.Helper()
 	dir, address := p.target.dir+"/drill", testkit.FreeAddress(t).String()
@@ -138,7 +138,7 @@ func (p *preparation) drill(c replication.Choice, rows string, use func(address 
 	defer limit.Stop()
 	if line, _ := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		t.Errorf("found %q, expected a server", line)
-	} else if got, err := dblog.Query(t.Context(), p.engine, dir, "other", "SELECT count(*) FROM t"); !slices.Equal(got, []string{rows}) {
+	} else if got, err := dblog.Query(t.Context(), p.engine, dir, name, "SELECT count(*) FROM t"); !slices.Equal(got, []string{rows}) {
 		t.Errorf("found %q rows, %v, want %s", got, err, rows)
 	} else if err := use(address); err != nil {
 		t.Error(err)
@@ -229,7 +229,7 @@ func TestPreparePostgreSQL(t *testing.T) {
 	if !tier.Long() {
 		return
 	}
-	p.drill(c, "1", func(address string) error {
+	p.drill(c, "shop", "1", func(address string) error {
 		conn, err := pgconn.Connect(t.Context(), "postgres://postgres:any@"+address+"/shop?sslmode=require")
 		if err == nil {
 			_, err = conn.Exec(t.Context(), "INSERT INTO t VALUES (2)").ReadAll()
@@ -274,7 +274,7 @@ func TestPrepareMariaDB(t *testing.T) {
 				t.Errorf("found %q, want two rows, a fence, no role in a pair, the event, and no private account", got)
 			}
 			target.kill()
-			p.drill(c, "2", func(address string) error {
+			p.drill(c, "other", "2", func(address string) error {
 				client, err := sql.Open("mysql", "shop:secret@tcp("+address+")/stock?tls=skip-verify")
 				if err == nil {
 					_, err = client.ExecContext(t.Context(), insert)
