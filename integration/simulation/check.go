@@ -220,8 +220,9 @@ func (c *checker) ordered(n *node) (metro policy.MetroID, override bool) {
 		case e.Kind == policy.KindOverride:
 			override = true
 		case e.Kind == policy.KindActiveMetro:
-			text := string(e.Value) // {"metro":"far"}
-			metro = policy.MetroID(strings.TrimSuffix(strings.TrimPrefix(text, `{"metro":"`), `"}`))
+			var v policy.ActiveMetro
+			_ = e.Value.Decode(&v) // without a metro, the answer counts as a violation
+			metro = v.Metro
 		}
 	}
 	return metro, override
