@@ -293,6 +293,7 @@ func TestNightsThatOnceFailed(t *testing.T) {
 		"the voters promote before a failover is confirmed":      969259835,
 		"a snapshot returns just before its rebuild resumes":     330570173,
 		"only the hold tells a new owner of the fence":           248204153,
+		"the operator switches off a run whose target serves":    819624919,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range tier.Size(1, 20) {

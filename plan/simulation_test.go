@@ -306,15 +306,28 @@ func (w *world) attendToEnd(ctx context.Context, run Run) Run {
 			repeat = w.switchedOffWith(run) // no node can continue it
 		}
 		if repeat {
-			if again, err := w.start(ctx, r, run.Request); err == nil {
-				run = again
-			}
+			run = w.repeat(ctx, r, run)
 		}
 		if (run.State.Final() || w.needsChoice(ctx)) && w.quiet() {
 			return run
 		}
 	}
 	w.locked(func() { w.violate("%s does not end: %s at %s: %s", run.Kind, run.State, run.Step, run.Problem) })
+	return run
+}
+
+// repeat starts the request of a run again, and returns the run to attend. The voters may have promoted its target, so
+// that nothing is left to repeat. The operator then switches the sites on, and the first run must end.
+func (w *world) repeat(ctx context.Context, r *Runner, run Run) Run {
+	again, err := w.start(ctx, r, run.Request)
+	if err == nil {
+		return again
+	}
+	w.locked(func() {
+		if w.sites[run.To].Writable() {
+			w.repair()
+		}
+	})
 	return run
 }
 
