@@ -94,7 +94,7 @@ func (s *Session) started() string {
 	if s.set.Engine.PromotesLate {
 		return ""
 	}
-	return fmt.Sprint(s.server.Boots, "/", s.server.repointed)
+	return fmt.Sprint(s.server.Boots, "/", s.server.reconnects)
 }
 
 func (s *Session) Fence(ctx context.Context) (int, error) {
@@ -145,7 +145,7 @@ func (s *Session) Follow(ctx context.Context, primary string) error {
 			set.Commit(m.Source, false)
 		}
 		if !set.Engine.PromotesLate && (m.Source != source || set.ReplicationFault(s.site) != "") {
-			m.Fenced, m.Required, m.repointed = true, 0, m.repointed+1
+			m.Fenced, m.Required, m.reconnects = true, 0, m.reconnects+1
 		}
 		m.Source, m.Unfenced, m.waiting = source, false, 0
 		switch fault := set.ReplicationFault(s.site); {
@@ -217,6 +217,7 @@ func (s *Session) StopWaiting(ctx context.Context) error { return s.Protect(ctx)
 
 func (s *Session) PrepareReplica(ctx context.Context, _ string) (started string, err error) {
 	err = s.change(ctx, "prepare", func(m *Server) error {
+		m.reconnects++
 		m.InPair, started = true, s.started()
 		if s.set.Engine.PromotesLate {
 			m.Required = 1

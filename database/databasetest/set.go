@@ -92,7 +92,7 @@ type Server struct {
 	resumed    database.Position // at its last start; nil if it had none
 	startLog   Log               // at its last start; nil once a replica has confirmed. The log has only one file
 	errants    int               // number of those at the end of its log that it has written as a replica of MariaDB
-	repointed  int               // number of changes of its source
+	reconnects int               // number of starts of its replication
 	relay      Log               // nil unless it Rejects its source
 	confirmed  int               // length of the log that the replica has confirmed
 	waiting    int               // length of the log with the commit that waits; 0 if none does

@@ -357,6 +357,32 @@ func TestOwnersStopAtEachStep(t *testing.T) {
 	}
 }
 
+// A voter stalls before its release, and another one does the work. The primary is lost at each later change of the first.
+func TestLateReleaseLeavesTheReplicaAlone(t *testing.T) {
+	for last := 2; last <= 8; last++ {
+		simulate(t, fmt.Sprint("change ", last), counting, func(w *simulation) {
+			var late *simNode
+			changes := 0
+			w.after(10*time.Second, func() {
+				w.servers[cityB].Boots++ // the register no longer describes the replica
+				w.beforeChange = func(node *simNode) {
+					if late == nil {
+						late, node.thaws = node, time.Now().Add(quick-simStep)
+					}
+					if node != late {
+						return
+					}
+					if changes++; changes == last {
+						w.stop(cityA)
+					}
+				}
+			})
+			w.after(10*time.Second, func() { w.stop(cityA) })
+			w.expect(1, 5*time.Second)
+		})
+	}
+}
+
 func TestRunKeepsFormerPrimary(t *testing.T) {
 	simulate(t, "until it has searched its log", counting, func(w *simulation) {
 		w.after(5*time.Second, func() { w.stop(cityA); w.kept = cityA })

@@ -19,6 +19,9 @@ import (
 // errOutdated ends an action whose decision was based on old entries.
 var errOutdated = errors.New("the record of the primary has changed, or a run of a plan has begun")
 
+// errOvertaken ends a release that may no longer be needed.
+var errOvertaken = errors.New("another voter has changed the register first")
+
 // permit returns an error unless an action may change the member whose lock this voter has.
 func (o *owner) permit(ctx context.Context, a action, v view, d decision) error {
 	var err error
@@ -32,9 +35,14 @@ func (o *owner) permit(ctx context.Context, a action, v view, d decision) error 
 	default: // the record of a run can be missing, but it has written the hold before its fence
 		err = o.cluster.Members.RefreshHold(ctx, o.db.Name)
 	}
-	if err == nil {
-		_, err = o.readRecord(ctx, a, v, d)
+	if err != nil {
+		return err
 	}
+	// A release reconnects a MariaDB replica, which then can't be promoted until that release has ended.
+	if a.Verb == toRelease && o.cluster.Get(o.db.Name).Token != v.register.Token {
+		return errOvertaken
+	}
+	_, err = o.readRecord(ctx, a, v, d)
 	return err
 }
 
