@@ -83,6 +83,12 @@ func (z *Zone) SOA() RRset {
 	return s
 }
 
+// Refresh returns the field REFRESH of the SOA record: how often a secondary asks for the serial.
+func (z *Zone) Refresh() time.Duration {
+	soa := z.SOA().data
+	return time.Duration(binary.BigEndian.Uint32(soa[len(soa)-16:])) * time.Second // RETRY, EXPIRE and MINIMUM follow
+}
+
 // Expire returns the field EXPIRE of the SOA record: how long a secondary answers without its primary.
 func (z *Zone) Expire() time.Duration {
 	soa := z.SOA().data

@@ -2,12 +2,18 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
+
+	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/zones"
 	"github.com/scloudstack/pharos/zones/transfer"
 )
 
@@ -149,4 +155,52 @@ func (r *settingsReader) warnSecondaries() {
 			r.warnf(at, "secondaries can't distinguish clients: they give all the answer for unknown clients")
 		}
 	}
+}
+
+// frequentRefresh is the longest REFRESH time with which a secondary needs no NOTIFY.
+const frequentRefresh = time.Minute
+
+// checkNotified warns of the name servers of a zone with steered names that evidently get no NOTIFY.
+// The nodes do not ask them for their serial either, so no alarm would tell of their old addresses.
+func (s *Settings) checkNotified(z *zones.Zone) []finding {
+	secondaries := s.Transfer.Zones[z.Name()]
+	if len(secondaries) == 0 || z.Refresh() <= frequentRefresh {
+		return nil
+	}
+	var late []string
+	set, _ := z.RRset(z.Apex(), dns.TypeNS)
+	for rdata := range set.All() {
+		server := zones.NameText(rdata)
+		if s.lacksNotify(z.Plain(server).Addresses, secondaries) {
+			late = append(late, server)
+		}
+	}
+	if len(late) == 0 {
+		return nil
+	}
+	const text = "no NOTIFY goes to %s, so a failover in %s can take %s to arrive there, without an alarm: " +
+		"list each secondary in addresses of dns.secondaries, or lower REFRESH in the SOA record to %s"
+	return []finding{{s.zonePositions[z.Name()], fmt.Sprintf(text, words.Some(late), z.Name(), words.Exact(z.Refresh()), words.Exact(frequentRefresh))}}
+}
+
+// lacksNotify reports whether a name server is no node, and evidently gets no NOTIFY. Its addresses
+// are empty if its name is in another zone.
+func (s *Settings) lacksNotify(addresses []netip.Addr, secondaries []*transfer.Secondary) bool {
+	isNode := func(n Node) bool {
+		return slices.Contains(addresses, n.Address) || slices.Contains(addresses, n.Listen)
+	}
+	isServer := func(a netip.AddrPort) bool { return slices.Contains(addresses, a.Addr()) }
+	if slices.ContainsFunc(s.Nodes, isNode) || slices.ContainsFunc(s.DNS.Listen, isServer) {
+		return false
+	}
+	var anyNotified, onlyAllowed bool
+	for _, secondary := range secondaries {
+		if slices.ContainsFunc(secondary.Addresses, isServer) {
+			return false
+		}
+		anyNotified = anyNotified || len(secondary.Addresses) > 0
+		onlyAllowed = onlyAllowed || slices.ContainsFunc(addresses, secondary.Allows)
+	}
+	// Any other server may get the zone from a notified one, as those of a provider do.
+	return onlyAllowed || !anyNotified
 }

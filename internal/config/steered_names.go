@@ -86,6 +86,7 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 			}
 		}
 		warns = append(warns, s.checkWildcards(z, names)...)
+		warns = append(warns, s.checkNotified(z)...)
 	}
 	if len(errs) > 0 {
 		return sortFindings(warns), sortFindings(errs)

@@ -29,8 +29,8 @@ func (s *Secondary) has(a netip.Addr) bool {
 	return slices.ContainsFunc(s.Addresses, func(own netip.AddrPort) bool { return own.Addr() == a })
 }
 
-// allows reports whether an address may transfer, if it has the key.
-func (s *Secondary) allows(a netip.Addr) bool {
+// Allows reports whether an address may transfer, if it has the key.
+func (s *Secondary) Allows(a netip.Addr) bool {
 	return s.has(a) || slices.ContainsFunc(s.Allow, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 

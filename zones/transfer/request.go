@@ -98,7 +98,7 @@ func (r *Request) denial() Reason {
 	}
 	for _, s := range z.secondaries {
 		switch {
-		case !s.allows(r.from):
+		case !s.Allows(r.from):
 		case s.accepts(key):
 			return ""
 		case s.Key == nil:
