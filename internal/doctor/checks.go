@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,11 +28,58 @@ func (d *doctor) healthChecks() {
 	d.startAll("", func(ctx context.Context) []Finding {
 		checks, findings := d.resolveTargets(ctx)
 		last := d.observe(ctx, checks)
-		return append(findings, words.Each(checks, func(c check) Finding {
-			o, observed := last[c.ID]
-			return d.checkFinding(c, o, observed).of(c.Label + words.Prefix(" at ", string(c.of.Site)))
-		})...)
+		names := d.clientNames()
+		results := make([]Finding, len(checks))
+		var tests sync.WaitGroup
+		for i, c := range checks {
+			tests.Go(func() {
+				o, observed := last[c.ID]
+				f := d.checkFinding(c, o, observed)
+				if f.Result == OK {
+					f = cmp.Or(d.virtualHostFinding(ctx, c, names[c.of.ID]), f)
+				}
+				results[i] = f.of(c.Label + words.Prefix(" at ", string(c.of.Site)))
+			})
+		}
+		tests.Wait()
+		return append(findings, results...)
 	})
+}
+
+// clientNames returns for each target the first name of each of its services, except wildcards.
+func (d *doctor) clientNames() map[policy.TargetID][]string {
+	names := map[policy.TargetID][]string{}
+	for _, s := range d.Settings.Policy.Services {
+		first := slices.IndexFunc(s.Names, func(name string) bool { return !strings.HasPrefix(name, "*") })
+		if first < 0 {
+			continue
+		}
+		for _, ep := range s.Endpoints {
+			for _, at := range ep.At {
+				for _, id := range at.Targets {
+					names[id] = append(names[id], strings.TrimSuffix(s.Names[first], "."))
+				}
+			}
+		}
+	}
+	return names
+}
+
+// virtualHostFinding warns of a check that gets another page than the clients of a name. It returns
+// the zero value if it finds no such name.
+func (d *doctor) virtualHostFinding(ctx context.Context, c check, names []string) Finding {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	for _, name := range names {
+		if c.ServesAnotherPage(ctx, name) {
+			return Finding{
+				Result: Warning,
+				Text:   "the check names no host, and the server answers differently for " + name + ": the check can pass while clients fail",
+				Remedy: "set host: " + name + " in the check, with a path that this virtual host serves",
+			}
+		}
+	}
+	return Finding{}
 }
 
 // check is the health check of an address, and the configured target that it belongs to.

@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -52,4 +55,38 @@ func TestProgramOfACheckTimesOut(t *testing.T) {
 	text = strings.Replace(text, "tcp: {port: 1}, interval: 1m, timeout: 30s", `exec: {argv: [/bin/sleep, "100"]}, timeout: 50ms`, 1)
 	hangs := row{"...", Failed, "no answer from /bin/sleep...", "run the program by hand ..."}
 	expect(t, f.load(text), "checks", hangs, hangs)
+}
+
+func TestCheckReachesAnotherVirtualHost(t *testing.T) {
+	t.Parallel()
+	var turn atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		byName := strings.HasPrefix(r.Host, "www.shop.example:")
+		switch r.URL.Path {
+		case "/broken":
+			if byName {
+				w.WriteHeader(http.StatusForbidden)
+			}
+		case "/default":
+			fmt.Fprint(w, byName)
+		case "/links":
+			fmt.Fprintf(w, "http://%s/cart", r.Host)
+		case "/backends":
+			fmt.Fprint(w, turn.Add(1)%2)
+		}
+	}))
+	defer server.Close()
+	same := row{"...", OK, "200 ...", ""}
+	other := row{"...", Warning, "...answers differently for www.shop.example...", "set host: www.shop.example ..."}
+	for settings, want := range map[string]row{
+		`/broken"`: other, `/default"`: other,
+		`/same"`: same, `/links"`: same, `/backends"`: same,
+		`/default", host: www.shop.example`: same, `/default", host: monitor.example`: same,
+	} {
+		f, text := withService(t, 1)
+		url := strings.Replace(server.URL, "127.0.0.1", "{address}", 1)
+		text = strings.Replace(text, "tcp: {port: 1}", `http: {url: "`+url+settings+"}", 1)
+		t.Log(settings)
+		expect(t, f.load(text), "checks", want, row{"... at west", Failed, "...refused...", "start ..."})
+	}
 }
