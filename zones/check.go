@@ -83,6 +83,29 @@ func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 		c.warnf(dname.recs[0], "DNAME record of %s beside NS records, which Knot refuses (RFC 6672 §2.3)", c.b.ownerText(dname.recs[0]))
 	}
 	c.checkNode(g, rel, flags)
+	c.checkFinalDots(g, rel, cname)
+}
+
+// checkFinalDots warns of an owner or an alias target that has the name of the zone twice. cname
+// is nil if the owner has no such record.
+func (c *checker) checkFinalDots(g *group, rel []byte, cname *groupSet) {
+	const text = "%s has the name of the zone twice: is a final dot missing?"
+	labels := c.b.apex[:len(c.b.apex)-1]
+	if len(labels) == 0 {
+		return // the root zone
+	}
+	if _, twice := below(rel, labels); twice {
+		first := g.sets[0].recs[0]
+		c.warnf(first, text, c.b.ownerText(first))
+	}
+	if cname == nil {
+		return
+	}
+	target := cname.recs[0].rdata()
+	relTarget, _ := below(target, c.b.apex)
+	if _, twice := below(relTarget, labels); twice {
+		c.warnf(cname.recs[0], text, NameText(target))
+	}
 }
 
 // checkNode warns of a name below a DNAME record, and of an asterisk inside a name.
