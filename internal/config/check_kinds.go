@@ -46,7 +46,22 @@ func (r *settingsReader) http(n *yamlNode) *probe.HTTP {
 			r.errorf(n.get("tls"), "requires a URL with https://")
 		}
 	}
+	if h.Body != "" {
+		r.warnUnreadableBody(n.get("body"), h)
+	}
 	return h
+}
+
+// warnUnreadableBody warns of a request whose response has no text for the pattern at n.
+func (r *settingsReader) warnUnreadableBody(n *yamlNode, h *probe.HTTP) {
+	if h.Method == "HEAD" {
+		r.warnf(n, "can't match, because the response to HEAD has no body: use the method GET")
+	}
+	for name, value := range h.Headers {
+		if strings.EqualFold(name, "Accept-Encoding") && value != "identity" {
+			r.warnf(n, "can't match a compressed response: remove the header %s", name)
+		}
+	}
 }
 
 func (r *settingsReader) proxyProtocol(dst *probe.ProxyProtocol) decodeFunc {
