@@ -162,7 +162,7 @@ const frequentRefresh = time.Minute
 
 // checkNotified warns of the name servers of a zone with steered names that evidently get no NOTIFY.
 // The nodes do not ask them for their serial either, so no alarm would tell of their old addresses.
-func (s *Settings) checkNotified(z *zones.Zone) []finding {
+func (s *Settings) checkNotified(z *zones.Zone, loaded map[string]*zones.Zone) []finding {
 	secondaries := s.Transfer.Zones[z.Name()]
 	if len(secondaries) == 0 || z.Refresh() <= frequentRefresh {
 		return nil
@@ -171,7 +171,7 @@ func (s *Settings) checkNotified(z *zones.Zone) []finding {
 	set, _ := z.RRset(z.Apex(), dns.TypeNS)
 	for rdata := range set.All() {
 		server := zones.NameText(rdata)
-		if s.lacksNotify(z.Plain(server).Addresses, secondaries) {
+		if s.lacksNotify(addressesIn(loaded, server), secondaries) {
 			late = append(late, server)
 		}
 	}
@@ -183,8 +183,16 @@ func (s *Settings) checkNotified(z *zones.Zone) []finding {
 	return []finding{{s.zonePositions[z.Name()], fmt.Sprintf(text, words.Some(late), z.Name(), words.Exact(z.Refresh()), words.Exact(frequentRefresh))}}
 }
 
+// addressesIn returns the addresses that any of the zones has for a name, also as glue.
+func addressesIn(loaded map[string]*zones.Zone, name string) (addresses []netip.Addr) {
+	for _, z := range loaded {
+		addresses = append(addresses, z.Plain(name).Addresses...)
+	}
+	return addresses
+}
+
 // lacksNotify reports whether a name server is no node, and evidently gets no NOTIFY. Its addresses
-// are empty if its name is in another zone.
+// are empty if no zone file has any.
 func (s *Settings) lacksNotify(addresses []netip.Addr, secondaries []*transfer.Secondary) bool {
 	isNode := func(n Node) bool {
 		return slices.Contains(addresses, n.Address) || slices.Contains(addresses, n.Listen)

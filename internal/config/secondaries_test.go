@@ -16,6 +16,11 @@ func TestNameServerWithoutNotify(t *testing.T) {
 		inZone  = "@ NS s\ns A 10.5.0.5\n"
 		outside = "@ NS s.provider.example.\n"
 	)
+	const otherText = "$TTL 60\n@ SOA node h 1 2 3 4 5\n@ NS node\nnode A 10.1.0.5\ns A 10.5.0.5\n"
+	other, _, err := zones.Parse("other.example.", strings.NewReader(otherText), "other", zones.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for name, tc := range map[string]struct{ records, address, refresh, warned string }{
 		"only in allow":                 {inZone, "", "1h", "s.shop.example."},
 		"beside a notified server":      {inZone, "10.5.0.6:53", "1h", "s.shop.example."},
@@ -25,6 +30,8 @@ func TestNameServerWithoutNotify(t *testing.T) {
 		"a provider with addresses":     {outside, "10.5.0.6:53", "1h", ""},
 		"behind a provider's own relay": {"@ NS s\ns A 192.0.2.1\n", "10.5.0.6:53", "1h", ""},
 		"allow is only for tools":       {"", "", "1h", ""},
+		"a node in another zone":        {"@ NS node.other.example.\n", "", "1h", ""},
+		"allowed, in another zone":      {"@ NS s.other.example.\n", "10.5.0.6:53", "1h", "s.other.example."},
 		"frequent polls":                {inZone, "", "1m", ""},
 	} {
 		text := "$TTL 60\n@ SOA ns h 1 " + tc.refresh + " 3 4 5\n@ NS ns\nns A 10.1.0.5\n" + tc.records
@@ -36,10 +43,10 @@ func TestNameServerWithoutNotify(t *testing.T) {
 		if tc.address != "" {
 			secondary.Addresses = []netip.AddrPort{netip.MustParseAddrPort(tc.address)}
 		}
-		s := &Settings{Zones: []zones.Spec{{Name: zone}}, Nodes: []Node{{Address: netip.MustParseAddr("10.1.0.5")}}}
+		s := &Settings{Zones: []zones.Spec{{Name: zone}, {Name: other.Name()}}, Nodes: []Node{{Address: netip.MustParseAddr("10.1.0.5")}}}
 		s.Transfer.Zones = map[string][]*transfer.Secondary{zone: {secondary}}
 		s.Policy = &policy.Config{Services: []policy.Service{{Names: []string{"www." + zone}}}}
-		warnings, err := CheckZones(s, []*zones.Zone{z})
+		warnings, err := CheckZones(s, []*zones.Zone{z, other})
 		if err != nil {
 			t.Fatal(err)
 		}

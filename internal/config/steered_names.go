@@ -86,7 +86,7 @@ func CheckZones(s *Settings, loaded []*zones.Zone) (policy.Problems, error) {
 			}
 		}
 		warns = append(warns, s.checkWildcards(z, names)...)
-		warns = append(warns, s.checkNotified(z)...)
+		warns = append(warns, s.checkNotified(z, byName)...)
 	}
 	if len(errs) > 0 {
 		return sortFindings(warns), sortFindings(errs)
