@@ -85,6 +85,10 @@ func versionAdvice(s api.ZoneStatus) string {
 }
 
 func (p *page) secondaryTable(list []serial.SecondaryStatus, now time.Time) {
+	if len(list) == 0 {
+		p.linef("No secondary has addresses, so none gets NOTIFY or is watched.")
+		return
+	}
 	t := newTable("", "SECONDARY", "SERVER", "SERIAL", "STATE")
 	for _, s := range list {
 		number := cf("%d", s.Serial)
