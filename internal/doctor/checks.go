@@ -71,7 +71,7 @@ func (d *doctor) virtualHostFinding(ctx context.Context, c check, names []string
 	ctx, cancel := d.request(ctx)
 	defer cancel()
 	for _, name := range names {
-		if c.ServesAnotherPage(ctx, name) {
+		if c.ServesAnotherPage(ctx, name, d.plainName) {
 			return Finding{
 				Result: Warning,
 				Text:   "the check names no host, and the server answers differently for " + name + ": the check can pass while clients fail",

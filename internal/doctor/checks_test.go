@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"encoding/pem"
 	"fmt"
 	"net"
 	"net/http"
@@ -57,36 +58,83 @@ func TestProgramOfACheckTimesOut(t *testing.T) {
 	expect(t, f.load(text), "checks", hangs, hangs)
 }
 
-func TestCheckReachesAnotherVirtualHost(t *testing.T) {
-	t.Parallel()
+// virtualHosts is a web server whose paths depend on the requested host in different ways.
+func virtualHosts() http.Handler {
 	var turn atomic.Int32
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		byName := strings.HasPrefix(r.Host, "www.shop.example:")
 		switch r.URL.Path {
 		case "/broken":
 			if byName {
 				w.WriteHeader(http.StatusForbidden)
 			}
+		case "/broken-with-token":
+			if byName {
+				w.WriteHeader(http.StatusBadGateway)
+			}
+			fmt.Fprint(w, turn.Add(1))
 		case "/default":
 			fmt.Fprint(w, byName)
+		case "/default-or-token":
+			if byName {
+				fmt.Fprint(w, turn.Add(1))
+			}
+		case "/sni":
+			fmt.Fprint(w, r.TLS.ServerName == "")
+		case "/token":
+			fmt.Fprint(w, turn.Add(1))
 		case "/links":
 			fmt.Fprintf(w, "http://%s/cart", r.Host)
+		case "/long":
+			fmt.Fprint(w, r.Host, strings.Repeat("x", 100<<10))
 		case "/backends":
 			fmt.Fprint(w, turn.Add(1)%2)
+		case "/login":
+			http.Redirect(w, r, "http://"+r.Host+"/same", http.StatusFound)
+		case "/canonical":
+			if !byName {
+				_, port, _ := net.SplitHostPort(r.Host)
+				http.Redirect(w, r, "http://www.shop.example:"+port+r.URL.Path, http.StatusFound)
+			}
 		}
-	}))
-	defer server.Close()
-	same := row{"...", OK, "200 ...", ""}
+	})
+}
+
+func TestCheckReachesAnotherVirtualHost(t *testing.T) {
+	t.Parallel()
+	plain, secure := httptest.NewServer(virtualHosts()), httptest.NewTLSServer(virtualHosts())
+	defer plain.Close()
+	defer secure.Close()
+	urls := strings.NewReplacer("HTTPS", secure.URL, "HTTP", plain.URL)
+	same := row{"...", OK, "... from ...", ""}
 	other := row{"...", Warning, "...answers differently for www.shop.example...", "set host: www.shop.example ..."}
 	for settings, want := range map[string]row{
-		`/broken"`: other, `/default"`: other,
-		`/same"`: same, `/links"`: same, `/backends"`: same,
-		`/default", host: www.shop.example`: same, `/default", host: monitor.example`: same,
+		`"HTTP/broken"`:                                                  other,
+		`"HTTP/broken-with-token"`:                                       other,
+		`"HTTP/default"`:                                                 other,
+		`"HTTP/default-or-token"`:                                        other,
+		`"HTTP/canonical", expect: 302`:                                  other,
+		`"HTTPS/broken", tls: {skip_verify: true}`:                       other,
+		`"HTTPS/sni", tls: {skip_verify: true}`:                          other,
+		`"HTTPS/links", tls: {skip_verify: true}`:                        same,
+		`"HTTPS/same", tls: {ca_file: ca.crt, server_name: example.com}`: same,
+		`"HTTP/same"`:                                                    same,
+		`"HTTP/token"`:                                                   same,
+		`"HTTP/links"`:                                                   same,
+		`"HTTP/long"`:                                                    same,
+		`"HTTP/backends"`:                                                same,
+		`"HTTP/login", expect: 302`:                                      same,
+		`"HTTP/login", follow_redirects: 1`:                              same,
+		`"HTTP/canonical", follow_redirects: 1`:                          same,
+		`"HTTP/default", host: www.shop.example`:                         same,
+		`"HTTP/default", host: monitor.example`:                          same,
 	} {
-		f, text := withService(t, 1)
-		url := strings.Replace(server.URL, "127.0.0.1", "{address}", 1)
-		text = strings.Replace(text, "tcp: {port: 1}", `http: {url: "`+url+settings+"}", 1)
-		t.Log(settings)
-		expect(t, f.load(text), "checks", want, row{"... at west", Failed, "...refused...", "start ..."})
+		t.Run(settings, func(t *testing.T) {
+			f, text := withService(t, 1)
+			f.write("ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})))
+			check := strings.Replace(urls.Replace(settings), "127.0.0.1", "{address}", 1)
+			text = strings.Replace(text, "tcp: {port: 1}", "http: {url: "+check+"}", 1)
+			expect(t, f.load(text), "checks", want, row{"... at west", Failed, "...refused...", "start ..."})
+		})
 	}
 }
