@@ -118,3 +118,33 @@ func TestOtherBGPDaemon(t *testing.T) {
 		}
 	}
 }
+
+// TestRepliesOfVIPs moves the default route of a node to a management network, and then removes it.
+func TestRepliesOfVIPs(t *testing.T) {
+	tier.System(t)
+	n := newNetwork(t)
+	core := n.bird()
+	a, _ := startNodes(t, n, nodeConfig)
+	n.routed(core, vip, "10.1.0.5", "10.2.0.5")
+	n.routed(core, portalA, "10.1.0.5")
+	n.ip(a.Host, "link add office up type bridge")
+	n.ip(a.Host, "address add 192.168.7.5/24 dev office")
+	n.ip(a.Host, "route add 10.2.0.0/24 via 10.1.0.1")
+	n.ip(a.Host, "route add default via 10.1.0.1 table 7")
+	for _, step := range []struct{ change, want string }{
+		{"route show", ""},
+		{"route replace default via 192.168.7.1", "replies from the VIP " + vip + " and 1 more leave by office"},
+		{"rule add from " + vip + " table 7", "replies from the VIP " + portalA + " leave by office"},
+		{"route del default", "replies from the VIP " + portalA + " have no default route"},
+		{"rule add from " + portalA + " table 7", ""},
+	} {
+		n.ip(a.Host, step.change)
+		for _, command := range [][]string{{"reload"}, {"doctor", "ports"}} {
+			out := strings.Join(strings.Fields(fmt.Sprint(a.node.Run(command...))), " ")
+			warns := strings.Contains(out, "replies from")
+			if warns != (step.want != "") || !strings.Contains(out, step.want) {
+				t.Errorf("ip %s: expected the warning %q of pharos %s:\n%s", step.change, step.want, command[0], out)
+			}
+		}
+	}
+}

@@ -24,6 +24,13 @@ type BGP struct {
 	VIPs  []VIP     // of this node's site
 }
 
+// StrayReplies returns the VIPs whose replies this host does not route to the peers.
+func (b *BGP) StrayReplies() []bgp.Stray {
+	vips := words.Each(b.VIPs, func(v VIP) netip.Addr { return v.Address })
+	peers := words.Each(b.Peers, func(p BGPPeer) bgp.Peer { return p.Peer })
+	return bgp.StrayReplies(vips, peers)
+}
+
 // BGPPeer is a core router. Its password is read when the speaker starts or reloads.
 type BGPPeer struct {
 	bgp.Peer

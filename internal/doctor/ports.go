@@ -216,6 +216,9 @@ func (d *doctor) bgpSessions() {
 	if bgp.OtherDaemonListens() {
 		d.add("BGP", Finding{Result: Warning, Text: bgp.OtherDaemonWarning, Remedy: bgp.OtherDaemonRemedy})
 	}
+	for _, stray := range d.Settings.BGP.StrayReplies() {
+		d.add("BGP", Finding{Result: Warning, Text: stray.String(), Remedy: bgp.StrayRepliesRemedy})
+	}
 	if d.Status.BGP == nil {
 		d.add("BGP", notTested("the sessions need the running node", afterStart))
 		return

@@ -75,12 +75,18 @@ func (n *Node) vipNetworksPart(b *builder) (part, error) {
 }
 
 // vipWarnings returns a warning for each VIP in the settings that is inside a network of this host,
-// and for a daemon on this host that could announce the VIPs.
+// for replies that miss the routers, and for a daemon on this host that could announce the VIPs.
 func vipWarnings(s *config.Settings) (all policy.Problems) {
+	if s.BGP == nil {
+		return nil
+	}
 	for _, o := range onLinkVIPs(s) {
 		all = append(all, policy.Problem{File: s.Path, Text: fmt.Sprintf("bgp.vips: %s, so clients there ignore its routes: %s", o, vipNetworksAdvice)})
 	}
-	if s.BGP != nil && bgp.OtherDaemonListens() {
+	for _, stray := range s.BGP.StrayReplies() {
+		all = append(all, policy.Problem{File: s.Path, Text: "bgp.vips: " + stray.String() + "; " + bgp.StrayRepliesRemedy})
+	}
+	if bgp.OtherDaemonListens() {
 		all = append(all, policy.Problem{File: s.Path, Text: "bgp: " + bgp.OtherDaemonWarning + "; " + bgp.OtherDaemonRemedy})
 	}
 	return all
