@@ -78,7 +78,7 @@ func (n *Node) reload(ctx context.Context, r api.ReloadRequest, author string) (
 	}
 	n.saveZones(context.WithoutCancel(ctx))
 	result.Revision, result.Names = rev.Number, preview.Names
-	result.Warnings = slices.Concat(next.warnings, interrupted, orderWarnings(next.settings, preview), excludeWarnings(before.settings, next.settings))
+	result.Warnings = slices.Concat(next.warnings, interrupted, previewWarnings(next.settings, preview), excludeWarnings(before.settings, next.settings))
 	for i := range next.zones {
 		z := &next.zones[i]
 		result.Warnings = append(result.Warnings, n.state().overrideWarningsOf(z, before)...)
@@ -154,8 +154,8 @@ func (n *Node) previewConfig(ctx context.Context, cfg *policy.Config) (decide.Co
 	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) decide.ConfigPreview { return s.PreviewConfig(cfg, now) })
 }
 
-// orderWarnings returns a warning for each order that loses its object with a configuration.
-func orderWarnings(s *config.Settings, preview decide.ConfigPreview) policy.Problems {
+// previewWarnings returns the warnings about the effect of a configuration on orders and routes.
+func previewWarnings(s *config.Settings, preview decide.ConfigPreview) policy.Problems {
 	return words.Each(preview.Warnings, func(text string) policy.Problem { return policy.Problem{File: s.Path, Text: text} })
 }
 
@@ -269,7 +269,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 		return result, err
 	}
 	result.Names = preview.Names
-	result.Warnings = slices.Concat(result.Warnings, orderWarnings(settings, preview), excludeWarnings(before.settings, settings))
+	result.Warnings = slices.Concat(result.Warnings, previewWarnings(settings, preview), excludeWarnings(before.settings, settings))
 	result.Unjudged, err = queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.UncheckedService {
 		return s.UncheckedServices(settings.Policy)
 	})

@@ -88,7 +88,7 @@ type ConfigPreview struct {
 }
 
 // PreviewConfig is the dry run of a reload. It returns the names whose answers change, appear or
-// disappear, and a warning for each order that loses its object.
+// disappear, and a warning for each order that loses its object and each VIP that may lack a route.
 func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) ConfigPreview {
 	base := s.fork()
 	Step(base, Tick{}, now)
@@ -100,7 +100,7 @@ func (s *State) PreviewConfig(cfg *policy.Config, now time.Time) ConfigPreview {
 			list = append(list, p)
 		}
 	}
-	return ConfigPreview{Names: list, Warnings: base.strayWarnings(after)}
+	return ConfigPreview{Names: list, Warnings: slices.Concat(base.strayWarnings(after), base.vipChangeWarnings(after))}
 }
 
 // UncheckedServices returns the services that would depend on new targets of unknown health, in the
