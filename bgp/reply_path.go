@@ -8,10 +8,11 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // StrayRepliesRemedy is the remedy for each of StrayReplies.
-const StrayRepliesRemedy = "route them to the routers, see 'A host with several interfaces' in docs/reference/bgp.md"
+const StrayRepliesRemedy = "route them to the routers, or confirm a path that works: see 'A host with several interfaces' in docs/reference/bgp.md"
 
 // These addresses of a root name server stand for clients that only a default route reaches. Nothing
 // is sent to them. Addresses for documentation would not do: hosts often have a blackhole for those.
@@ -37,12 +38,13 @@ func (s Stray) String() string {
 	return replies + " leave by " + s.Device + ", which faces none of the routers: clients may fail, although all checks pass"
 }
 
-// StrayReplies returns the VIPs whose default route does not use an interface that leads to a peer.
+// StrayReplies returns the VIPs whose default route does not use an interface that leads to a peer,
+// unless a routing rule for the VIP has chosen that path.
 // The health check of a VIP can't notice that: it never leaves the host.
 func StrayReplies(vips []netip.Addr, peers []Peer) (list []Stray) {
 	var facing []string
 	for _, p := range peers {
-		if device := outgoingDevice(p.Source, p.Address); device != "" {
+		if device, _ := lookUpRoute(p.Source, p.Address); device != "" {
 			facing = append(facing, device)
 		}
 	}
@@ -59,7 +61,9 @@ func StrayReplies(vips []netip.Addr, peers []Peer) (list []Stray) {
 		if vip.Is4() {
 			client = distantIPv4
 		}
-		if device := outgoingDevice(vip, client); !slices.Contains(facing, device) {
+		device, table := lookUpRoute(vip, client)
+		// Only a client can tell whether another path works. With a rule, the operator says that it does.
+		if !slices.Contains(facing, device) && !hasRule(vip, table) {
 			byDevice[device] = append(byDevice[device], vip)
 		}
 	}
@@ -69,16 +73,29 @@ func StrayReplies(vips []netip.Addr, peers []Peer) (list []Stray) {
 	return list
 }
 
-// outgoingDevice returns the interface by which a packet would leave, or "" if it has no route.
-// If from is invalid, the host chooses the source.
-func outgoingDevice(from, to netip.Addr) string {
+// lookUpRoute returns the interface by which a packet would leave, and the table of that route.
+// Without a route, it returns "" and the main table. If from is invalid, the host chooses the source.
+func lookUpRoute(from, to netip.Addr) (device string, table int) {
 	routes, err := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: from.AsSlice()})
 	if err != nil || len(routes) == 0 {
-		return ""
+		return "", unix.RT_TABLE_MAIN
 	}
 	link, err := net.InterfaceByIndex(routes[0].LinkIndex)
 	if err != nil {
-		return ""
+		return "", unix.RT_TABLE_MAIN
 	}
-	return link.Name
+	return link.Name, routes[0].Table
+}
+
+// hasRule reports whether a routing rule selects a table for packets from a VIP or its network.
+func hasRule(vip netip.Addr, table int) bool {
+	family := netlink.FAMILY_V6
+	if vip.Is4() {
+		family = netlink.FAMILY_V4
+	}
+	rules, _ := netlink.RuleList(family) // fails if the kernel has no rules
+	return slices.ContainsFunc(rules, func(r netlink.Rule) bool {
+		fromVIP := r.Src != nil && r.Src.Contains(vip.AsSlice()) && !r.Invert
+		return fromVIP && r.Table == table
+	})
 }

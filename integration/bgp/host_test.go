@@ -119,24 +119,40 @@ func TestOtherBGPDaemon(t *testing.T) {
 	}
 }
 
-// TestRepliesOfVIPs moves the default route of a node to a management network, and then removes it.
+// dualStackConfig is nodeConfig with an IPv6 VIP for pay, and an IPv6 session for each node.
+var dualStackConfig = strings.NewReplacer(
+	"address: "+vip, "addresses: ["+vip+`, "`+vip6+`"]`,
+	"vips: [", `vips: ["`+vip6+`", `,
+	"10.2.0.1, asn: 65000, password_file: bgp.key, multihop: true", `"2001:db8:1::1", asn: 65000, password_file: bgp.key`,
+	"10.2.0.1, asn: 65000, password_file: bgp.key}", "10.2.0.1, asn: 65000, password_file: bgp.key}\n"+
+		`        - {address: "2001:db8:2::1", asn: 65000, password_file: bgp.key}`,
+).Replace(nodeConfig)
+
+// TestRepliesOfVIPs moves the default routes of a node to a management network, and then removes them.
 func TestRepliesOfVIPs(t *testing.T) {
 	tier.System(t)
 	n := newNetwork(t)
 	core := n.bird()
-	a, _ := startNodes(t, n, nodeConfig)
+	a, _ := startNodes(t, n, dualStackConfig)
 	n.routed(core, vip, "10.1.0.5", "10.2.0.5")
 	n.routed(core, portalA, "10.1.0.5")
+	n.shows(vip6, func() (string, error) { return a.Run(t.Context(), "ip", "address", "show", "lo") })
 	n.ip(a.Host, "link add office up type bridge")
+	n.set(a.Host, "net/ipv6/conf/office/disable_ipv6", "0")
 	n.ip(a.Host, "address add 192.168.7.5/24 dev office")
 	n.ip(a.Host, "route add 10.2.0.0/24 via 10.1.0.1")
-	n.ip(a.Host, "route add default via 10.1.0.1 table 7")
 	for _, step := range []struct{ change, want string }{
 		{"route show", ""},
-		{"route replace default via 192.168.7.1", "replies from the VIP " + vip + " and 1 more leave by office"},
-		{"rule add from " + vip + " table 7", "replies from the VIP " + portalA + " leave by office"},
-		{"route del default", "replies from the VIP " + portalA + " have no default route"},
-		{"rule add from " + portalA + " table 7", ""},
+		{"route replace default via 192.168.7.1", vip + " and 1 more leave by office"},
+		{"rule add from " + vip + " table 7", vip + " and 1 more leave by office"}, // the table is empty
+		{"route add default via 10.1.0.1 table 7", portalA + " leave by office"},
+		{"route del default", portalA + " have no default route"},
+		{"rule add from " + portalA + " table main priority 32766", ""},
+		{"route add default via 192.168.7.1", ""},
+		{"route replace default via 192.168.7.1 table 7", ""},
+		{"-6 route replace default dev office", vip6 + " leave by office"},
+		{"-6 route del default", vip6 + " have no default route"},
+		{"-6 rule add from 2001:db8:30::/64 table main priority 32766", ""},
 	} {
 		n.ip(a.Host, step.change)
 		for _, command := range [][]string{{"reload"}, {"doctor", "ports"}} {

@@ -74,7 +74,7 @@ defaults
   timeout client 1s
   timeout server 1s
 frontend pay
-  bind :8080
+  bind :::8080 v4v6
   http-request return status 200
 `
 

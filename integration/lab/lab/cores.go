@@ -128,6 +128,15 @@ func (n *Node) joinCore(i int, other SiteSpec) {
 		fmt.Sprintf("route add %s dev core src %s", other.core(), n.address),
 		fmt.Sprintf("address add %s/64 dev core nodad", s.spec.ipv6(5+i)),
 		fmt.Sprintf("-6 route add %s/64 dev core", other.ipv6(0)))
+	n.lab.confirmReplyPath(n.host)
+}
+
+// confirmReplyPath tells Pharos that the replies of VIPs are meant to bypass the core routers. Unlike
+// the hosts of the guides, those of the lab reach the core routers by a second interface.
+func (l *Lab) confirmReplyPath(h *host.Host) {
+	l.ip(h,
+		"rule add from "+VIP+"/24 table main priority 32766",
+		"-6 rule add from "+VIP6+" table main priority 32766")
 }
 
 func (l *Lab) ip(h *host.Host, commands ...string) {

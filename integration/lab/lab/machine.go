@@ -113,6 +113,7 @@ func (s *Site) AddMachine(name string, last int) *Machine {
 		for _, spec := range s.lab.topology.coreSites() {
 			s.lab.must(h.Route(host32(spec.core()), deviceCore, netip.Addr{}, address))
 		}
+		s.lab.confirmReplyPath(h)
 	}
 	return s.lab.newMachine(name, h, address)
 }
