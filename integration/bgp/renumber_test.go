@@ -12,6 +12,7 @@ import (
 
 const (
 	nextVIP     = "203.0.113.31"
+	nextVIP6    = "2001:db8:30::31"
 	vipAdvice   = "Changing a VIP"
 	payEndpoint = "      - {sites: [city-a, city-b], address: 203.0.113.30, check_address: {city-a: 10.1.0.5, city-b: 10.2.0.5}, up_if: any}\n"
 )
@@ -38,6 +39,7 @@ func TestReloadWarnsOfVIPs(t *testing.T) {
 	for name, tc := range map[string]struct{ replace, want []string }{
 		"replaced": {[]string{vip, nextVIP}, []string{"the VIP " + vip + " loses its routes", "answered with the new VIP " + nextVIP}},
 		"unlisted": {[]string{", " + portalB + "]", "]"}, []string{portalB + " stays an endpoint of portal"}},
+		"IPv6":     {[]string{vip6, nextVIP6}, []string{"the VIP " + vip6 + " loses its routes", "answered with the new VIP " + nextVIP6}},
 		"swapped": {
 			[]string{"address: " + portalA, "address: " + portalB, "address: " + portalB, "address: " + portalA},
 			[]string{"the VIP " + portalA + " loses its routes"},
@@ -46,7 +48,7 @@ func TestReloadWarnsOfVIPs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t)
 			core := n.bird()
-			a, _ := startNodes(t, n, nodeConfig)
+			a, _ := startNodes(t, n, dualStackConfig)
 			n.routed(core, vip, "10.1.0.5", "10.2.0.5")
 			n.answers(n.client(), portalA)
 			out := a.reloadWith(tc.replace...)
