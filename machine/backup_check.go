@@ -66,6 +66,7 @@ type Limits struct {
 	Shared        []SharedDisk      // they stop each backup
 	LiveOnly      []string          // see Machine.LiveOnly
 	UnknownSkips  []string          // names in skip_disks that are no disk
+	Renumbered    []string          // see Needs.Renumbered
 	Checkpoints   map[string]string // the series of each checkpoint of Pharos, by its name
 	Snapshots     int32             // internal ones, to which libvirt can't revert while there is a checkpoint
 	Variables     string            // the file with the UEFI variables, or ""
@@ -93,6 +94,7 @@ func (m Machine) BackupLimits(skip []string) (l Limits, err error) {
 	if err != nil {
 		return l, err
 	}
+	l.Renumbered = renumbered(live, func(disk string) bool { return !slices.Contains(skip, disk) })
 	l.Checkpoints = map[string]string{}
 	for _, name := range names {
 		if rest, own := strings.CutPrefix(name, checkpointPrefix); own {

@@ -28,6 +28,8 @@ type Needs struct {
 	TPM      bool     `json:"tpm,omitempty"`
 	// Media are the CD-ROM and floppy drives that have a medium. Recovery points lack it.
 	Media []string `json:"media,omitzero"`
+	// Renumbered are the stored disks that follow a skipped disk in the guest.
+	Renumbered []string `json:"renumbered,omitzero"`
 	// Interfaces counts the network interfaces that are not passed through.
 	Interfaces int `json:"interfaces,omitempty"`
 	// Unlisted names the elements that stay only at a place that allows them. Prepare does not rely on it.
@@ -60,6 +62,7 @@ func NeedsOf(definition string, stored func(disk string) bool, variables int) (*
 		Devices: len(d.Devices.Hostdevs), TPM: len(d.Devices.TPMs) > 0, Unlisted: unlisted[:min(len(unlisted), maxUnlisted)],
 	}
 	n.Files, n.Firmware = readFiles(d), firmwareOf(d, variables)
+	n.Renumbered = renumbered(d, stored)
 	eachResource(kept, func(r Resource, _ func()) { n.Resources = words.Unique(append(n.Resources, r)) })
 	n.Interfaces = len(slices.DeleteFunc(slices.Clone(d.Devices.Interfaces), isPassedThrough))
 	for _, nic := range d.Devices.Interfaces {
@@ -126,6 +129,9 @@ func (h Host) Warnings(n Needs, at Place) (all []string) {
 	}
 	if len(n.Skipped) > 0 {
 		all = append(all, "the machine starts without "+words.And(n.Skipped)+unlessAtHome+", which the recovery point does not have")
+	}
+	if len(n.Renumbered) > 0 {
+		all = append(all, RenumberedText(n.Renumbered)+": "+RenumberedRemedy)
 	}
 	if len(n.Media) > 0 {
 		all = append(all, "the machine finds no medium in "+words.And(n.Media)+unlessAtHome+

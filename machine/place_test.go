@@ -139,3 +139,35 @@ func TestLostMediaAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestRenumberedDisksAreNamed(t *testing.T) {
+	disk := func(target, slot string) string {
+		address := ""
+		if slot != "" {
+			address = "<address type='pci' domain='0' bus='0' slot='" + slot + "' function='0'/>"
+		}
+		return "<disk device='disk'><target dev='" + target + "'/>" + address + "</disk>"
+	}
+	const drive = "<disk device='cdrom'><target dev='sda'/></disk>"
+	for _, tt := range []struct{ name, disks, skipped, renumbered string }{
+		{"last", disk("vda", "4") + disk("vdb", "5"), "vdb", ""},
+		{"middle", disk("vda", "4") + disk("vdb", "5") + disk("vdc", "6") + disk("vdd", "7"), "vdb", "vdc and vdd"},
+		{"last name in an earlier slot", disk("vda", "4") + disk("vdb", "6") + disk("vdc", "5"), "vdc", "vdb"},
+		{"earlier name in the last slot", disk("vda", "4") + disk("vdb", "6") + disk("vdc", "5"), "vdb", ""},
+		{"SCSI", disk("sda", "") + disk("sdb", "") + disk("sdc", ""), "sdb", "sdc"},
+		{"another driver", disk("sda", "") + disk("vda", "4"), "sda", ""},
+		{"after a drive", drive + disk("sdb", ""), "sda", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			definition := "<domain><memory>1</memory><os><type>hvm</type></os><devices>" + tt.disks + "</devices></domain>"
+			needs, err := NeedsOf(definition, func(disk string) bool { return disk != tt.skipped }, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, rest, _ := strings.Cut(strings.Join(Host{}.Warnings(*needs, Place{}), "\n"), "the guest can find ")
+			if found, _, _ := strings.Cut(rest, " under "); found != tt.renumbered {
+				t.Errorf("the warnings name %q, expected %q", found, tt.renumbered)
+			}
+		})
+	}
+}

@@ -25,7 +25,7 @@ func TestSharedDiskIsRefused(t *testing.T) {
 	hv.Virsh("start", "peer", "--paused")
 	b := backups{node: c.add("a", "city", hv), m: m}
 	c.startBackups(b, "vault", ", skip_disks: [vdb]")
-	b.expect(0, "doctor machines")
+	b.expect(0, "doctor machines", "vdc and vdd under other names")
 	refused := func(cause string) {
 		t.Helper()
 		b.expect(1, "replication run db", cause, "skip_disks")

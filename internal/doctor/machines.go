@@ -85,6 +85,7 @@ func (d *doctor) machine(h *machine.Hypervisor, ds replication.Dataset) []Findin
 			words.And(limits.LiveOnly)), machine.LiveOnlyRemedy)
 	warn(len(limits.UnknownSkips) > 0, fmt.Sprintf("skip_disks has %s, but the machine has no such disk", words.And(limits.UnknownSkips)),
 		"use the targets in 'virsh domblklist "+name+"'")
+	warn(len(limits.Renumbered) > 0, "after a restore "+machine.RenumberedText(limits.Renumbered), machine.RenumberedRemedy)
 	for _, checkpoint := range slices.Sorted(maps.Keys(limits.Checkpoints)) {
 		warn(!d.Settings.Replication.HasSeries(limits.Checkpoints[checkpoint]), "it has the checkpoint of a former dataset or target",
 			fmt.Sprintf("run 'virsh checkpoint-delete %s %s' while it runs", name, checkpoint))
