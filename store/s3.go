@@ -491,7 +491,9 @@ func (b *bucket) Versioned(ctx context.Context) (bool, error) {
 	if notImplemented(err) {
 		return false, nil
 	}
-	return v.Enabled(), b.wrap("read the versioning of", "", err)
+	// MinIO can exclude folders, whose overwritten and deleted objects are then gone.
+	everywhere := v.Enabled() && len(v.ExcludedPrefixes) == 0
+	return everywhere, b.wrap("read the versioning of", "", err)
 }
 
 // notImplemented reports whether a server does not support a request or one of its headers.

@@ -198,7 +198,7 @@ type Store interface {
 
 	// PartSize returns the size of the first part of an object that was uploaded in parts, or 0 if it is not known.
 	PartSize(ctx context.Context, key string) (int64, error)
-	// Versioned reports whether overwritten and deleted objects stay available in the store itself.
+	// Versioned reports whether all overwritten and deleted objects stay available in the store itself.
 	Versioned(ctx context.Context) (bool, error)
 	// Sync returns when all finished writes survive a power failure.
 	Sync(ctx context.Context) error
