@@ -145,6 +145,7 @@ var testsMayImport = map[string][]string{
 	"backup/dblog":          {"store/storetest"},
 	"replication":           {"store/storetest"},
 	"replication/objects":   {"store/storetest"},
+	"internal/doctor":       {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host", "integration/situations"},
 	"internal/web":          {"integration/situations"},
 	"integration":           {"policy", "zones", "dnsserver"},

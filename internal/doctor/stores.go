@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"os"
 	"slices"
 	"syscall"
@@ -50,6 +51,9 @@ func (d *doctor) stores() {
 			continue
 		}
 		d.source(ds)
+		if ds.Points != nil {
+			d.startAll("backups of "+ds.Name, func(ctx context.Context) []Finding { return d.expiringBackups(ctx, ds) })
+		}
 		targets := ds.Targets
 		if ds.Service != "" { // the direction follows the service
 			targets = ds.Stores()
@@ -88,6 +92,20 @@ func (d *doctor) source(ds replication.Dataset) {
 	}
 }
 
+// targetBuckets returns the buckets among the targets of a dataset that this node can open.
+func (d *doctor) targetBuckets(ds replication.Dataset) iter.Seq2[replication.Location, store.Store] {
+	return func(yield func(replication.Location, store.Store) bool) {
+		for _, l := range ds.Targets {
+			if l.Dir != "" || !d.usable(l) {
+				continue
+			}
+			if at, err := l.Open(); err == nil && !yield(l, at.Store) {
+				return
+			}
+		}
+	}
+}
+
 // droppedRedirects warns of the buckets in which the copy of a bucket would lack the redirects of a website.
 // Other tests report a store that fails.
 func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (findings []Finding) {
@@ -96,18 +114,28 @@ func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (
 	}
 	ctx, cancel := d.request(ctx)
 	defer cancel()
-	for _, l := range ds.Targets {
-		if l.Dir != "" || !d.usable(l) {
-			continue
-		}
-		at, err := l.Open()
-		if err != nil {
-			continue
-		}
-		if keeps, err := store.KeepsRedirects(ctx, at.Store); err == nil && !keeps {
+	for l, bucket := range d.targetBuckets(ds) {
+		if keeps, err := store.KeepsRedirects(ctx, bucket); err == nil && !keeps {
 			findings = append(findings, Finding{
 				Result: Warning, Text: l.Name + " drops the header x-amz-website-redirect-location, so its copy lacks the redirects of a website",
 				Remedy: "use another server as the target, if the bucket has redirects",
+			})
+		}
+	}
+	return findings
+}
+
+// expiringBackups warns of the buckets whose lifecycle rules would destroy the recovery points of a dataset.
+// Other tests report a store that fails.
+func (d *doctor) expiringBackups(ctx context.Context, ds replication.Dataset) (findings []Finding) {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	for l, bucket := range d.targetBuckets(ds) {
+		if expires, err := store.ExpiresObjects(ctx, bucket, l.Prefix); err == nil && expires {
+			findings = append(findings, Finding{
+				Result: Warning,
+				Text:   "a lifecycle rule of " + l.Name + " deletes objects by their age. That destroys the newest recovery points too, because they need old objects",
+				Remedy: fmt.Sprintf("let the rules of the bucket %s expire only noncurrent versions there, and use datasets.%s.retention", l.S3.Bucket, ds.Name),
 			})
 		}
 	}

@@ -6,7 +6,11 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/minio/minio-go/v7/pkg/lifecycle"
+
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 const vault = "stores: {vault: {node: a, dir: $DIR/vault}}\nencryption: {key_file: recovery.key}\n"
@@ -63,6 +67,44 @@ func TestSourceWithoutGeneration(t *testing.T) {
 				}
 				return err
 			})
+			expect(t, in, "stores", rows...)
+		})
+	}
+}
+
+// TestLifecycleRules has rules only with MinIO, because versitygw lacks them.
+func TestLifecycleRules(t *testing.T) {
+	tier.System(t)
+	server := storetest.StartServer(t)
+	byAge := lifecycle.Expiration{Days: 35}
+	for _, tt := range []struct {
+		name          string
+		rule          lifecycle.Rule
+		empty, warned bool
+	}{
+		{name: "bucket", rule: lifecycle.Rule{Expiration: byAge}, warned: true},
+		{name: "empty", rule: lifecycle.Rule{Expiration: byAge}, empty: true, warned: true},
+		{name: "folder", rule: lifecycle.Rule{Expiration: byAge, RuleFilter: lifecycle.Filter{Prefix: "files/"}}, warned: true},
+		{name: "elsewhere", rule: lifecycle.Rule{Expiration: byAge, RuleFilter: lifecycle.Filter{Prefix: "logs/"}}},
+		{name: "noncurrent", rule: lifecycle.Rule{NoncurrentVersionExpiration: lifecycle.NoncurrentVersionExpiration{NoncurrentDays: 1}}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s3 := server.Settings(t, "vault")
+			if !tt.empty {
+				storetest.Put(t, server.Bucket(t, "vault"), "files/kopia.repository", "{}")
+			}
+			rows := []row{{"source of files", OK, "...", ""}, {"vault", OK, "can be written: ...", ""}}
+			if storetest.IsMinIO() {
+				tt.rule.ID, tt.rule.Status = tt.name, "Enabled"
+				must(t, server.Client(t).SetBucketLifecycle(t.Context(), s3.Bucket, &lifecycle.Configuration{Rules: []lifecycle.Rule{tt.rule}}))
+			}
+			if storetest.IsMinIO() && tt.warned {
+				rows = slices.Insert(rows, 1, row{"backups of files", Warning, "a lifecycle rule of vault deletes objects by their age...", "..."})
+			}
+			in := newFolder(t).load(single("replicate") + fmt.Sprintf(`
+stores: {vault: {site: east, s3: {endpoint: %q, bucket: %s, credentials_file: %s}}}
+encryption: {key_file: recovery.key}
+datasets: {files: {from: {node: a, path: $DIR}, to: vault}}`, s3.Endpoint, s3.Bucket, s3.CredentialsFile))
 			expect(t, in, "stores", rows...)
 		})
 	}
