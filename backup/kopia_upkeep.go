@@ -15,6 +15,7 @@ import (
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob"
 	"github.com/kopia/kopia/repo/content"
+	"github.com/kopia/kopia/repo/format"
 	"github.com/kopia/kopia/repo/maintenance"
 	"github.com/kopia/kopia/snapshot/snapshotmaintenance"
 )
@@ -30,6 +31,16 @@ func Exists(ctx context.Context, o Options) (bool, error) {
 		}
 	}
 	return true, nil
+}
+
+// Expires reports whether a lifecycle rule of the bucket will delete the repository. It asks for the format, which
+// every recovery point needs, and which is as old as the first one.
+func (r *Repository) Expires(ctx context.Context) (bool, error) {
+	if !r.options.Store.IsBucket() {
+		return false, nil
+	}
+	o, err := r.options.Store.Stat(ctx, r.options.Prefix+format.KopiaRepositoryBlobID)
+	return o.Expires, err
 }
 
 // DropCache deletes the cache of a repository that is not open. After a loss at the target, kopia would not store the

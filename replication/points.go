@@ -110,6 +110,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	}
 	warning := pointWarning(point, "warning: ")
 	if err == nil {
+		warning = joinReasons(r.lifecycleWarning(ctx), warning)
 		if err = m.expireListed(ctx, r, source); errors.Is(err, backup.ErrNotFreed) { // another backup would not help
 			r.job.log.Warn("can't free space at the target", "error", err)
 			warning, err = joinReasons(warning, "warning: "+err.Error()), nil
@@ -128,6 +129,14 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 		retryBlocked: r.points == nil, // a lost repository may return
 		unverified:   point.Suspect != nil || r.full && r.damaged,
 	}
+}
+
+// lifecycleWarning returns the warning about a bucket that expires the objects of recovery points, or "".
+func (r *pointRun) lifecycleWarning(ctx context.Context) string {
+	if expires, err := r.points.Expires(ctx); err != nil || !expires { // a warning is not worth a failed run
+		return ""
+	}
+	return "warning: a lifecycle rule of the bucket will destroy all recovery points: let it expire only noncurrent versions"
 }
 
 // pointWarning returns the reasons why the files of a recovery point may not work, or "". label

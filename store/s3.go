@@ -233,7 +233,7 @@ func (b *bucket) Stat(ctx context.Context, key string) (Object, error) {
 func (b *bucket) object(o minio.ObjectInfo) Object {
 	return Object{
 		Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(o.LastModified), Header: objectHeader(o.Headers),
-		Encryption: o.Metadata.Get("X-Amz-Server-Side-Encryption"), Version: o.VersionID,
+		Encryption: o.Metadata.Get("X-Amz-Server-Side-Encryption"), Version: o.VersionID, Expires: !o.Expiration.IsZero(),
 	}
 }
 

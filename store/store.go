@@ -92,6 +92,8 @@ type Object struct {
 	Encryption string
 	// Version is the ID of this version, or empty if the store has no versions. Listings leave it empty.
 	Version string
+	// Expires reports that a lifecycle rule will delete the object. Listings leave it false.
+	Expires bool  `json:",omitzero"`
 	Entry   Entry `json:",omitzero"`
 }
 

@@ -44,8 +44,8 @@ func variants(tests []marked) (all []scenario) {
 	}
 	minio := scenario{peer: "minio", env: []string{"PHAROS_S3=minio"}}
 	add("MinIO", minio, 1, "store", "S3$")
-	add("MinIO", minio, 1, "internal/doctor", "^TestLifecycleRules$")
-	add("MinIO", minio, 1, "replication", "BadSource")
+	add("MinIO", minio, 1, "internal/doctor", "LifecycleRules")
+	add("MinIO", minio, 1, "replication", "BadSource|LifecycleRules")
 	add("MinIO", minio, 1, "replication/objects", "Large|DamagedCopies|DifficultKeys")
 	add("MinIO", minio, 3, "integration/replication", ".")
 

@@ -53,6 +53,8 @@ func (d *doctor) stores() {
 		d.source(ds)
 		if ds.Points != nil {
 			d.startAll("backups of "+ds.Name, func(ctx context.Context) []Finding { return d.expiringBackups(ctx, ds) })
+		} else {
+			d.startAll("copies of "+ds.Name, func(ctx context.Context) []Finding { return d.expiringCopies(ctx, ds) })
 		}
 		targets := ds.Targets
 		if ds.Service != "" { // the direction follows the service
@@ -140,6 +142,36 @@ func (d *doctor) expiringBackups(ctx context.Context, ds replication.Dataset) (f
 		}
 	}
 	return findings
+}
+
+// expiringCopies warns of the buckets whose lifecycle rules would delete the copies of objects that the source keeps.
+// Other tests report a store that fails.
+func (d *doctor) expiringCopies(ctx context.Context, ds replication.Dataset) (findings []Finding) {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	for l, bucket := range d.targetBuckets(ds) {
+		if expires, err := store.ExpiresObjects(ctx, bucket, l.Prefix); err == nil && expires && keepsObjects(ctx, ds.Source) {
+			findings = append(findings, Finding{
+				Result: Warning,
+				Text:   "a lifecycle rule of " + l.Name + " deletes objects by their age, so its copy loses objects that " + ds.Source.Name + " keeps",
+				Remedy: fmt.Sprintf("let the rules of the bucket %s expire only noncurrent versions there", l.S3.Bucket),
+			})
+		}
+	}
+	return findings
+}
+
+// keepsObjects reports whether it is known that no lifecycle rule deletes the objects of a source. It writes nothing.
+func keepsObjects(ctx context.Context, source replication.Location) bool {
+	if source.Dir != "" {
+		return true
+	}
+	at, err := source.Open()
+	if err != nil {
+		return false
+	}
+	o, err := store.First(ctx, at.Store, at.Prefix)
+	return err == nil && !o.Expires
 }
 
 // unnoticedRevert warns of a source in which the copies could not store their generation.

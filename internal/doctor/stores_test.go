@@ -86,7 +86,10 @@ func TestLifecycleRules(t *testing.T) {
 		{name: "empty", rule: lifecycle.Rule{Expiration: byAge}, empty: true, warned: true},
 		{name: "folder", rule: lifecycle.Rule{Expiration: byAge, RuleFilter: lifecycle.Filter{Prefix: "files/"}}, warned: true},
 		{name: "elsewhere", rule: lifecycle.Rule{Expiration: byAge, RuleFilter: lifecycle.Filter{Prefix: "logs/"}}},
-		{name: "noncurrent", rule: lifecycle.Rule{NoncurrentVersionExpiration: lifecycle.NoncurrentVersionExpiration{NoncurrentDays: 1}}},
+		{name: "recommended", rule: lifecycle.Rule{ // as in deploy/s3/lifecycle.json
+			Expiration:                  lifecycle.Expiration{DeleteMarker: true},
+			NoncurrentVersionExpiration: lifecycle.NoncurrentVersionExpiration{NoncurrentDays: 1},
+		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s3 := server.Settings(t, "vault")
@@ -106,6 +109,35 @@ stores: {vault: {site: east, s3: {endpoint: %q, bucket: %s, credentials_file: %s
 encryption: {key_file: recovery.key}
 datasets: {files: {from: {node: a, path: $DIR}, to: vault}}`, s3.Endpoint, s3.Bucket, s3.CredentialsFile))
 			expect(t, in, "stores", rows...)
+		})
+	}
+}
+
+// TestLifecycleRulesOfCopies also needs MinIO for its rules.
+func TestLifecycleRulesOfCopies(t *testing.T) {
+	tier.System(t)
+	server := storetest.StartServer(t)
+	byAge := &lifecycle.Configuration{Rules: []lifecycle.Rule{{ID: "age", Status: "Enabled", Expiration: lifecycle.Expiration{Days: 35}}}}
+	for name, expiring := range map[string][]string{"target": {"target"}, "both": {"source", "target"}, "source": {"source"}} {
+		t.Run(name, func(t *testing.T) {
+			source, target := server.Settings(t, "source"), server.Settings(t, "target")
+			storetest.Put(t, server.Bucket(t, "source"), "report", "text")
+			for _, word := range expiring {
+				if storetest.IsMinIO() {
+					must(t, server.Client(t).SetBucketLifecycle(t.Context(), server.Settings(t, word).Bucket, byAge))
+				}
+			}
+			in := newFolder(t).load(single("replicate") + fmt.Sprintf(`
+stores:
+  here: {site: east, s3: {endpoint: %[1]q, bucket: %[3]s, credentials_file: %[2]s}}
+  there: {site: east, s3: {endpoint: %[1]q, bucket: %[4]s, credentials_file: %[2]s}}
+datasets: {files: {from: here, to: there}}`, source.Endpoint, source.CredentialsFile, source.Bucket, target.Bucket))
+			in.Subjects = []string{"stores"}
+			findings := Run(t.Context(), in).Findings
+			warned := slices.ContainsFunc(findings, func(f Finding) bool { return f.Object == "copies of files" && f.Result == Warning })
+			if want := storetest.IsMinIO() && name == "target"; warned != want {
+				t.Errorf("found %v, expected a warning: %t", findings, want)
+			}
 		})
 	}
 }
