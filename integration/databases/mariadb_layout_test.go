@@ -1,10 +1,13 @@
 package databases
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
@@ -84,5 +87,80 @@ func TestMariaDBNamesFailedInitFile(t *testing.T) {
 		if found := m.sql("city-a", "SELECT @@gtid_binlog_pos"); found != position {
 			t.Errorf("%s: found the position %s, expected %s: a start must log nothing", tc.change, found, position)
 		}
+	}
+}
+
+// moveFiles restarts remote with files of its data directory in the folder "volume", which an option names.
+func (m mariadb) moveFiles(move, option string) {
+	m.t.Helper()
+	m.stopRemote()
+	m.run("remote", "sh", "-c", "mkdir volume && "+move)
+	options, err := os.ReadFile(m.dir + "/remote.cnf")
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.write("remote.cnf", string(options)+option+"\n")
+	m.start("remote")
+}
+
+func (m mariadb) stopRemote() {
+	m.t.Helper()
+	m.sql("remote", "SHUTDOWN")
+	testkit.Until(m.t, "remote has stopped", func() bool { _, err := os.Stat(m.dir + "/remote.pid"); return err != nil })
+}
+
+// usualFiles returns a setting of the script that makes the options of remote the usual ones of its host.
+func (m mariadb) usualFiles() string {
+	m.t.Helper()
+	m.run("remote", "ln", "-sf", "remote.cnf", "my.cnf")
+	return "export MARIADB_HOME=" + m.dir
+}
+
+// TestMariaDBRebuildWithSystemTablespaceElsewhere has a file that a copy would share with the former data.
+func TestMariaDBRebuildWithSystemTablespaceElsewhere(t *testing.T) {
+	tier.Soak(t, 15*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	m.moveFiles("mv remote/ibdata1 volume", "innodb-data-home-dir = "+m.dir+"/volume")
+	m.sql("remote", "SET GLOBAL read_only = 1")
+	refuses := func(name string, settings ...string) {
+		t.Helper()
+		settings = append(settings, "backup() { echo the copy has begun >&2; return 1; }")
+		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), "innodb_data_home_dir") {
+			t.Errorf("%s: found %v, expected a refusal that names the option", name, err)
+		}
+	}
+	refuses("check", "set -- --check $1")
+	refuses("rebuild")
+	m.stopRemote()
+	refuses("stopped server", m.usualFiles())
+}
+
+// TestMariaDBRebuildWithLogElsewhere has the binary log on its own volume. Only that log has the lost transactions.
+func TestMariaDBRebuildWithLogElsewhere(t *testing.T) {
+	tier.Soak(t, 20*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	m.moveFiles("mv remote/bin.* volume && ls $PWD/volume/bin.0* >volume/bin.index", "log-bin = "+m.dir+"/volume/bin.main.log")
+	m.sql("remote", "STOP SLAVE; SET GLOBAL read_only = 1; CREATE DATABASE only_here")
+	const hasLost = "mariadb-binlog %s/bin.0* | grep only_here"
+
+	const failsLate = `eval "plain_$(declare -f start)"; start() { plain_start; return 1; }`
+	if _, err := m.runRebuild("remote", "10.1.0.1:3306", failsLate); err == nil {
+		t.Fatal("found no error, expected that the start fails")
+	}
+	m.run("remote", "sh", "-c", fmt.Sprintf(hasLost, "volume"))
+
+	if _, err := m.runRebuild("remote", "10.1.0.1:3306", m.usualFiles()); err != nil {
+		t.Fatal(err)
+	}
+	m.run("remote", "sh", "-c", fmt.Sprintf(hasLost, "volume/bin.lost-*"))
+	if found := m.sql("remote", "SELECT pharos.kept_folders()"); !strings.Contains(found, "/volume/bin.lost-") {
+		t.Errorf("found the kept folders %q, expected that of the log too", found)
+	}
+	if found, want := m.sql("remote", "SELECT @@gtid_binlog_pos"), m.sql("city-a", "SELECT @@gtid_binlog_pos"); found != want {
+		t.Errorf("found the position %s, expected %s", found, want)
 	}
 }

@@ -68,8 +68,7 @@ start() { plain_start; if (: </dev/tcp/10.2.0.3/3306) 2>/dev/null; then echo sta
 	}
 	restart := func() {
 		t.Helper()
-		m.sql("remote", "SHUTDOWN")
-		testkit.Until(t, "remote has stopped", func() bool { _, err := os.Stat(m.dir + "/remote.pid"); return err != nil })
+		m.stopRemote()
 		m.launch("remote", "/usr/sbin/mariadbd", "--defaults-file="+m.dir+"/included.cnf")
 		if found := m.sql("remote", "SELECT @@read_only + 0"); found != "1" {
 			t.Fatal("a restart has opened the copy")
