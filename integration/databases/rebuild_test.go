@@ -188,6 +188,28 @@ func TestRebuildIgnoresRecoveryTarget(t *testing.T) {
 	p.await("remote", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "2")
 }
 
+// TestRebuildNamesForeignTimeline has the timeline of a test copy in the archive. A rebuilt server would not start.
+func TestRebuildNamesForeignTimeline(t *testing.T) {
+	tier.Soak(t, 10*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	p.sql("city-a", "ALTER SYSTEM SET restore_command = 'cp ../archive/%f %p'")
+	p.sql("remote", "SELECT pg_promote()")
+	p.run("city-a", "sh", "-c", "mkdir archive && cp remote/pg_wal/00000002.history archive && "+
+		"(cat archive/00000002.history; printf '2\\t0/F000000\\ttest\\n') >archive/00000003.history")
+	for _, arguments := range []string{"--check 10.1.0.3:5432", "10.1.0.3:5432"} {
+		script, out := p.startRebuild("city-a", arguments)
+		if err := script.How(); err == nil || !strings.Contains(out.String(), "00000003.history") {
+			t.Fatalf("%s: found %v, expected a refusal that names the timeline:\n%s", arguments, err, out)
+		}
+	}
+	p.sql("city-a", "SELECT 1")
+
+	p.run("city-a", "rm", "archive/00000003.history")
+	p.rebuild("city-a", "10.1.0.3:5432")
+	p.await("remote", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1")
+}
+
 // TestRebuildKeepsLinkedLog copies all data to a server whose log has its own volume. The kept data needs its former log.
 func TestRebuildKeepsLinkedLog(t *testing.T) {
 	tier.System(t)
