@@ -109,10 +109,10 @@ func (m mariadb) stopRemote() {
 	testkit.Until(m.t, "remote has stopped", func() bool { _, err := os.Stat(m.dir + "/remote.pid"); return err != nil })
 }
 
-// usualFiles returns a setting of the script that makes the options of remote the usual ones of its host.
-func (m mariadb) usualFiles() string {
+// usualFiles returns a setting of the script that makes the options of remote, and further ones, the usual ones of its host.
+func (m mariadb) usualFiles(options ...string) string {
 	m.t.Helper()
-	m.run("remote", "ln", "-sf", "remote.cnf", "my.cnf")
+	m.write("my.cnf", "!include "+m.dir+"/remote.cnf\n[mysqld]\n"+strings.Join(options, "\n")+"\n")
 	return "export MARIADB_HOME=" + m.dir
 }
 
@@ -124,17 +124,30 @@ func TestMariaDBRebuildWithSystemTablespaceElsewhere(t *testing.T) {
 	m.createAccounts()
 	m.moveFiles("mv remote/ibdata1 volume", "innodb-data-home-dir = "+m.dir+"/volume")
 	m.sql("remote", "SET GLOBAL read_only = 1")
-	refuses := func(name string, settings ...string) {
+	const accepted = "the copy has begun"
+	endsWith := func(name, want string, settings ...string) {
 		t.Helper()
-		settings = append(settings, "backup() { echo the copy has begun >&2; return 1; }")
-		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), "innodb_data_home_dir") {
-			t.Errorf("%s: found %v, expected a refusal that names the option", name, err)
+		settings = append(settings, "backup() { echo "+accepted+" >&2; return 1; }")
+		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: found %v, expected %q", name, err, want)
 		}
 	}
-	refuses("check", "set -- --check $1")
-	refuses("rebuild")
+	endsWith("check", "innodb_data_home_dir", "set -- --check $1")
+	endsWith("rebuild", "innodb_data_home_dir")
 	m.stopRemote()
-	refuses("stopped server", m.usualFiles())
+	endsWith("stopped server", "innodb_data_home_dir", m.usualFiles())
+
+	m.run("remote", "ln", "-s", "remote", "link")
+	for option, want := range map[string]string{
+		"innodb-log-group-home-dir = " + m.dir + "/volume":     "innodb_log_group_home_dir",
+		"loose_innodb_undo_directory = ../volume":              "innodb_undo_directory",
+		"innodb_data_file_path = one:12M;../volume/two:12M":    "innodb_data_file_path",
+		"innodb_data_file_path = one:12M;./two:12M:autoextend": accepted,
+		"innodb_undo_directory = ./":                           accepted,
+		"innodb_log_group_home_dir = " + m.dir + "/link/":      accepted,
+	} {
+		endsWith(option, want, m.usualFiles("innodb-data-home-dir =", option))
+	}
 }
 
 // TestMariaDBRebuildWithLogElsewhere has the binary log on its own volume. Only that log has the lost transactions.
@@ -143,7 +156,8 @@ func TestMariaDBRebuildWithLogElsewhere(t *testing.T) {
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
 	m.createAccounts()
-	m.moveFiles("mv remote/bin.* volume && ls $PWD/volume/bin.0* >volume/bin.index", "log-bin = "+m.dir+"/volume/bin.main.log")
+	m.moveFiles("mv remote/bin.* volume && ls $PWD/volume/bin.0* >volume/bin.log.index && rm volume/bin.index",
+		fmt.Sprintf("log-bin = %[1]s/bin.main.log\nlog-bin-index = %[1]s/bin.log.index", m.dir+"/volume"))
 	m.sql("remote", "STOP SLAVE; SET GLOBAL read_only = 1; CREATE DATABASE only_here")
 	const hasLost = "mariadb-binlog %s/bin.0* | grep only_here"
 
