@@ -134,6 +134,8 @@ func TestMariaDBRebuildWithSystemTablespaceElsewhere(t *testing.T) {
 	}
 	endsWith("check", "innodb_data_home_dir", "set -- --check $1")
 	endsWith("rebuild", "innodb_data_home_dir")
+	m.run("remote", "mkdir", "seen-from-host")
+	endsWith("container", "innodb_data_home_dir", "datadir="+m.dir+"/seen-from-host")
 	m.stopRemote()
 	endsWith("stopped server", "innodb_data_home_dir", m.usualFiles())
 
