@@ -115,3 +115,39 @@ func TestFilesThatAreStillMissingAreListed(t *testing.T) {
 		}
 	})
 }
+
+// date sets the modification time of an entry.
+func (w *town) date(site, key string, modified time.Time) {
+	w.t.Helper()
+	if err := os.Chtimes(filepath.Join(w.folders[site], key), time.Time{}, modified); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// TestFilesFromTheFuture has files with the date of a wrong clock, as from a camera or an archive.
+func TestFilesFromTheFuture(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "changed-at-a=1", "changed-at-b=1", "deleted-at-b=1", "same=1")
+		for _, key := range []string{"changed-at-a", "changed-at-b", "deleted-at-b", "same"} {
+			w.date("a", key, time.Now().Add(8*time.Hour))
+		}
+		time.Sleep(twoTurns)
+		first, _ := os.Stat(filepath.Join(w.folders["b"], "same"))
+		time.Sleep(twoTurns / 2)
+		if second, _ := os.Stat(filepath.Join(w.folders["b"], "same")); !os.SameFile(first, second) {
+			t.Error("an unchanged file was copied again")
+		}
+		w.put("a", "changed-at-a=2")
+		returns := w.lose(t, "a")
+		w.move("b")
+		w.put("b", "changed-at-b=3")
+		w.remove(t, "b", "deleted-at-b")
+		returns()
+		time.Sleep(3 * twoTurns)
+		w.expectAll("changed-at-a=2 changed-at-b=3 same=1")
+		if lost := w.hidden("conflicts"); lost != nil {
+			t.Errorf("found the conflicts %q", lost)
+		}
+	})
+}

@@ -85,6 +85,15 @@ func (r record) describes(s status) bool {
 	return r.etag != "" && (unchanged || s.mode.IsDir())
 }
 
+// lastWrite returns the latest time at which another program may have written an entry.
+func (s status) lastWrite() time.Time {
+	// A date from a camera or an archive can be years ahead. It would outrank all later writes.
+	if InFuture(time.Unix(0, s.modified), time.Now()) {
+		return time.Unix(0, s.changed)
+	}
+	return time.Unix(0, max(s.modified, s.changed)) // the content may have changed although its time was reset
+}
+
 // object returns the description of an entry with its record, which may be zero or outdated.
 func object(key string, s status, r record) Object {
 	o := Object{Key: key, Size: s.size}
@@ -92,7 +101,7 @@ func object(key string, s status, r record) Object {
 	if s.mode.IsDir() {
 		o.Size = 0
 	}
-	o.Modified = time.Unix(0, max(s.modified, s.changed)) // the content may have changed although its time was reset
+	o.Modified = s.lastWrite()
 	switch {
 	case r.describes(s):
 		o.ETag = r.etag
