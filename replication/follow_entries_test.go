@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -148,6 +149,107 @@ func TestFilesFromTheFuture(t *testing.T) {
 		w.expectAll("changed-at-a=2 changed-at-b=3 same=1")
 		if lost := w.hidden("conflicts"); lost != nil {
 			t.Errorf("found the conflicts %q", lost)
+		}
+	})
+}
+
+// chmod sets the mode of entries.
+func (w *town) chmod(site string, mode fs.FileMode, keys ...string) {
+	w.t.Helper()
+	for _, key := range keys {
+		if err := os.Chmod(filepath.Join(w.folders[site], key), mode); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+}
+
+// chmodOriginals is chmod with a new modification time, because the ctime does not follow the virtual clock.
+func (w *town) chmodOriginals(site string, mode fs.FileMode, keys ...string) {
+	w.t.Helper()
+	w.chmod(site, mode, keys...)
+	for _, key := range keys {
+		w.date(site, key, time.Now())
+	}
+}
+
+func (w *town) expectMode(want fs.FileMode, keys ...string) {
+	w.t.Helper()
+	for site, folder := range w.folders {
+		for _, key := range keys {
+			info, err := os.Stat(filepath.Join(folder, key))
+			if err != nil {
+				w.t.Fatal(err)
+			}
+			if found := info.Mode().Perm(); found != want {
+				w.t.Errorf("%s at %s has the mode %o, expected %o", key, site, found, want)
+			}
+		}
+	}
+}
+
+// TestEntriesClosedAtAFormerSiteStayClosed closes originals just before a failure, and copies after the move.
+func TestEntriesClosedAtAFormerSiteStayClosed(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "closed/file=1", "closed-file=1", "opened/file=1", "opened-file=1")
+		w.chmodOriginals("a", 0o755, "closed", "closed-file")
+		w.chmodOriginals("a", 0o700, "opened", "opened-file")
+		time.Sleep(2 * twoTurns)
+		w.chmodOriginals("a", 0o700, "closed", "closed-file", "opened", "opened-file")
+		returns := w.lose(t, "a")
+		w.move("b")
+		w.chmod("b", 0o755, "opened", "opened-file")
+		w.put("b", "new/file=2", "new-file=2", "shared/file=2", "shared-file=2")
+		w.chmod("b", 0o755, "new", "new-file")
+		w.chmod("b", 0o700, "shared", "shared-file")
+		returns()
+		time.Sleep(2 * twoTurns)
+		w.chmod("a", 0o700, "new", "new-file")
+		w.chmod("b", 0o755, "shared", "shared-file")
+		time.Sleep(2 * twoTurns)
+		w.expectMode(0o700, "closed", "closed-file", "new", "new-file")
+		w.expectMode(0o755, "opened", "opened-file", "shared", "shared-file")
+		w.expectAll("closed-file=1 closed/file=1 new-file=2 new/file=2 opened-file=1 opened/file=1 shared-file=2 shared/file=2")
+	})
+}
+
+// TestClosedEntriesThatOnlyAThirdStoreHas loses the serving site while the remote copy is ahead of the other site.
+func TestClosedEntriesThatOnlyAThirdStoreHas(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "folder/file=1", "file=1")
+		w.chmodOriginals("a", 0o755, "folder", "file")
+		time.Sleep(2 * twoTurns)
+		back := w.lose(t, "b")
+		w.chmodOriginals("a", 0o700, "folder", "file")
+		time.Sleep(twoTurns)
+		returns := w.lose(t, "a")
+		back()
+		w.move("b")
+		time.Sleep(twoTurns)
+		returns()
+		time.Sleep(3 * twoTurns)
+		w.expectMode(0o700, "folder", "file")
+	})
+}
+
+// TestClosedFormerSiteDoesNotCloseTheSource closes all entries of the former site, as an operator may do to fence it.
+func TestClosedFormerSiteDoesNotCloseTheSource(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		keys := []string{"folder"}
+		for i := range 60 {
+			keys = append(keys, fmt.Sprint("folder/", i))
+			w.write(t, "a", fmt.Sprint("folder/", i), "1")
+		}
+		w.chmodOriginals("a", 0o755, keys...)
+		time.Sleep(twoTurns)
+		w.move("b")
+		w.chmodOriginals("a", 0o700, keys...)
+		time.Sleep(twoTurns)
+		w.expectMode(0o755, keys...)
+		if w.hidden("conflicts") == nil {
+			t.Error("the closed files were opened without a conflict")
 		}
 	})
 }

@@ -106,6 +106,7 @@ func object(key string, s status, r record) Object {
 	case r.describes(s):
 		o.ETag = r.etag
 		o.Modified = time.Unix(0, cmp.Or(r.written, r.modified))
+		o.Entry.Copied = r.wanted
 		if r.written != 0 && r.given == s.mode.Perm() {
 			o.Entry.Mode = s.mode.Type() | r.wanted
 		}

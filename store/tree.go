@@ -45,6 +45,8 @@ type Entry struct {
 	Modified int64       `json:",omitempty"` // mtime, which programs can set
 	Changed  int64       `json:",omitempty"` // ctime, which also a rename sets
 	Born     int64       `json:",omitempty"` // of its inode; Modified if the file system does not keep that time
+	// Copied has the permissions that Pharos last copied to it; zero if it is no copy. After chmod, Mode has others.
+	Copied fs.FileMode `json:",omitzero"`
 
 	// Only listings set these.
 	Recent  bool `json:",omitempty"` // it may have changed after the listing began

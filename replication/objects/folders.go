@@ -85,9 +85,11 @@ func (r *Pass) compareFolders(ctx context.Context, p pair) {
 		return
 	}
 	r.folders.note(p.key, outdated)
+	if r.closedAtTarget(p) {
+		r.collector.closed = append(r.collector.closed, p.key)
+	}
 	// The modes of new files may rely on a closed folder. In an open one, they would be made stricter.
-	const others = 0o077
-	if closes := p.target.Entry.Mode&^p.source.Entry.Mode&others != 0; closes {
+	if stricter(p.source.Entry, p.target.Entry) {
 		_ = r.putFolder(ctx, p.key, "") // finishFolders repeats it, and reports its error
 	}
 }

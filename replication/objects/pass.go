@@ -438,6 +438,9 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if p.extra() {
 		return r.handleExtra(ctx, p)
 	}
+	if r.closedAtTarget(p) && r.onlyTouched(ctx, p) {
+		return r.takeBackMode(ctx, p)
+	}
 	d, err := r.compare(ctx, p)
 	rel, foreign := unrelated, false
 	mayDiffer := d != equal || r.verifies(p.key) || r.recent(p)
