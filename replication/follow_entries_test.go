@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -163,93 +162,110 @@ func (w *town) chmod(site string, mode fs.FileMode, keys ...string) {
 	}
 }
 
-// chmodOriginals is chmod with a new modification time, because the ctime does not follow the virtual clock.
-func (w *town) chmodOriginals(site string, mode fs.FileMode, keys ...string) {
+func (w *town) expectMode(site string, want fs.FileMode, keys ...string) {
 	w.t.Helper()
-	w.chmod(site, mode, keys...)
 	for _, key := range keys {
-		w.date(site, key, time.Now())
-	}
-}
-
-func (w *town) expectMode(want fs.FileMode, keys ...string) {
-	w.t.Helper()
-	for site, folder := range w.folders {
-		for _, key := range keys {
-			info, err := os.Stat(filepath.Join(folder, key))
-			if err != nil {
-				w.t.Fatal(err)
-			}
-			if found := info.Mode().Perm(); found != want {
-				w.t.Errorf("%s at %s has the mode %o, expected %o", key, site, found, want)
-			}
+		info, err := os.Stat(filepath.Join(w.folders[site], key))
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		if found := info.Mode().Perm(); found != want {
+			w.t.Errorf("%s at %s has the mode %o, expected %o", key, site, found, want)
 		}
 	}
 }
 
-// TestEntriesClosedAtAFormerSiteStayClosed closes originals just before a failure, and copies after the move.
-func TestEntriesClosedAtAFormerSiteStayClosed(t *testing.T) {
+// expectForeign checks the entries at a site of which the alarm about foreign writes warns.
+func (w *town) expectForeign(site, want string) {
+	w.t.Helper()
+	var found []string
+	for _, s := range w.r.Status() {
+		if s.Target == site && s.foreignAlarm().Code != "" {
+			found = s.Foreign.First
+		}
+		if s.Condition != InSync {
+			w.t.Errorf("%s to %s: %s: %s", s.Source, s.Target, s.Condition, s.Reason)
+		}
+	}
+	if got := strings.Join(found, " "); got != want {
+		w.t.Errorf("the alarm at %s is about %q, expected %q", site, got, want)
+	}
+}
+
+// TestOriginalsClosedAtAFormerSiteStayClosed closes entries just before a failure. The site that serves keeps its modes.
+func TestOriginalsClosedAtAFormerSiteStayClosed(t *testing.T) {
 	t.Parallel()
 	visit(t, func(t *testing.T, w *town) {
 		w.put("a", "closed/file=1", "closed-file=1", "opened/file=1", "opened-file=1")
-		w.chmodOriginals("a", 0o755, "closed", "closed-file")
-		w.chmodOriginals("a", 0o700, "opened", "opened-file")
+		w.chmod("a", 0o755, "closed", "closed-file")
+		w.chmod("a", 0o700, "opened", "opened-file")
 		time.Sleep(2 * twoTurns)
-		w.chmodOriginals("a", 0o700, "closed", "closed-file", "opened", "opened-file")
+		w.chmod("a", 0o700, "closed", "closed-file")
 		returns := w.lose(t, "a")
 		w.move("b")
 		w.chmod("b", 0o755, "opened", "opened-file")
-		w.put("b", "new/file=2", "new-file=2", "shared/file=2", "shared-file=2")
-		w.chmod("b", 0o755, "new", "new-file")
-		w.chmod("b", 0o700, "shared", "shared-file")
+		w.chmod("b", 0o775, "closed")
+		w.put("b", "closed/new=2")
 		returns()
 		time.Sleep(2 * twoTurns)
-		w.chmod("a", 0o700, "new", "new-file")
-		w.chmod("b", 0o755, "shared", "shared-file")
-		time.Sleep(2 * twoTurns)
-		w.expectMode(0o700, "closed", "closed-file", "new", "new-file")
-		w.expectMode(0o755, "opened", "opened-file", "shared", "shared-file")
-		w.expectAll("closed-file=1 closed/file=1 new-file=2 new/file=2 opened-file=1 opened/file=1 shared-file=2 shared/file=2")
+		w.expectForeign("a", "* closed-file * closed/")
+		w.expectMode("a", 0o700, "closed", "closed-file")
+		w.expectMode("a", 0o755, "opened", "opened-file")
+		w.expectMode("b", 0o775, "closed")
+		w.expectMode("b", 0o755, "closed-file")
+
+		w.chmod("b", 0o700, "closed", "closed-file")
+		time.Sleep(twoTurns)
+		w.expectAll("closed-file=1 closed/file=1 closed/new=2 opened-file=1 opened/file=1")
 	})
 }
 
-// TestClosedEntriesThatOnlyAThirdStoreHas loses the serving site while the remote copy is ahead of the other site.
-func TestClosedEntriesThatOnlyAThirdStoreHas(t *testing.T) {
+// TestCopiesClosedAtAFormerSiteStayClosed closes entries when late writes are no longer collected.
+func TestCopiesClosedAtAFormerSiteStayClosed(t *testing.T) {
 	t.Parallel()
 	visit(t, func(t *testing.T, w *town) {
-		w.put("a", "folder/file=1", "file=1")
-		w.chmodOriginals("a", 0o755, "folder", "file")
-		time.Sleep(2 * twoTurns)
-		back := w.lose(t, "b")
-		w.chmodOriginals("a", 0o700, "folder", "file")
+		w.put("a", "first=1")
 		time.Sleep(twoTurns)
-		returns := w.lose(t, "a")
-		back()
 		w.move("b")
+		w.put("b", "folder/file=1", "file=1", "changed=1")
+		w.chmod("b", 0o755, "folder", "file", "changed")
+		time.Sleep(time.Hour + 3*twoTurns)
+		w.chmod("a", 0o700, "folder", "file", "changed")
+		w.chmod("r", 0o700, "folder", "file") // it has never served
+		w.put("b", "changed=22")
 		time.Sleep(twoTurns)
-		returns()
-		time.Sleep(3 * twoTurns)
-		w.expectMode(0o700, "folder", "file")
+		w.expectForeign("a", "* file * folder/")
+		w.expectMode("a", 0o700, "folder", "file")
+		w.expectMode("b", 0o755, "folder", "file")
+		w.expectMode("r", 0o755, "folder", "file")
+		if lost := w.hidden("conflicts"); len(lost) != 1 {
+			t.Errorf("found the conflicts %q, expected the file that was closed and changed", lost)
+		}
+
+		order(t, w.r, func(o *Orders) { o.Run, o.Discard = o.Run+1, true })
+		time.Sleep(twoTurns)
+		w.expectMode("a", 0o755, "folder", "file")
+		w.expectAll("changed=22 file=1 first=1 folder/file=1")
 	})
 }
 
-// TestClosedFormerSiteDoesNotCloseTheSource closes all entries of the former site, as an operator may do to fence it.
-func TestClosedFormerSiteDoesNotCloseTheSource(t *testing.T) {
+// TestFailbackToAClosedSite moves back while the alarm about a closed file is open.
+func TestFailbackToAClosedSite(t *testing.T) {
 	t.Parallel()
 	visit(t, func(t *testing.T, w *town) {
-		keys := []string{"folder"}
-		for i := range 60 {
-			keys = append(keys, fmt.Sprint("folder/", i))
-			w.write(t, "a", fmt.Sprint("folder/", i), "1")
-		}
-		w.chmodOriginals("a", 0o755, keys...)
+		w.put("a", "closed=1")
+		w.chmod("a", 0o755, "closed")
 		time.Sleep(twoTurns)
 		w.move("b")
-		w.chmodOriginals("a", 0o700, keys...)
+		w.chmod("a", 0o700, "closed")
+		w.put("b", "changed=1", "deleted=1")
 		time.Sleep(twoTurns)
-		w.expectMode(0o755, keys...)
-		if w.hidden("conflicts") == nil {
-			t.Error("the closed files were opened without a conflict")
-		}
+		w.expectForeign("a", "* closed")
+		w.move("a")
+		w.put("a", "changed=2")
+		w.remove(t, "a", "deleted")
+		time.Sleep(2 * twoTurns)
+		w.expectAll("changed=2 closed=1")
+		w.expectMode("b", 0o700, "closed")
 	})
 }

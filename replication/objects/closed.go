@@ -1,44 +1,55 @@
 package objects
 
-import (
-	"context"
-	"time"
+import "cmp"
 
-	"github.com/scloudstack/pharos/store"
-)
+// An entry is closed if chmod has taken a right from its group or from others. At a former source, no run undoes that in
+// silence: it would expose data. Nor does it reach the source, whose application may need the right.
 
-// An entry is closed if its group or others lose a right, and gain none. At a former source, that
-// counts as a write: undoing it would expose data. Other changes of only a mode are undone there.
+// notOwner has the rights of the group and of others.
+const notOwner = 0o077
 
-// stricter reports whether an entry denies its group or others a right that another entry gives them.
-func stricter(e, other store.Entry) bool {
-	const notOwner = 0o077
-	return other.Mode&^e.Mode&notOwner != 0
-}
-
-// closedAtTarget reports whether an entry was closed at a former source, while its mode at the source has stayed.
+// closedAtTarget reports whether the target of a pair is at a former source, and has lost a right that its source still gives.
 func (r *Pass) closedAtTarget(p pair) bool {
+	mayHaveServed := r.collector.targetHasServed() || r.collector == nil && r.reversed
+	if !r.trees || !mayHaveServed || r.opts.Discard || !p.sameType() {
+		return false
+	}
 	source, target := p.source.Entry, p.target.Entry
-	collects := r.trees && r.collector.targetInUse()
-	onlyStricter := stricter(target, source) && !stricter(source, target)
-	if !collects || !p.sameType() || !onlyStricter {
-		return false
-	}
-	if source.Copied == 0 { // it is an original, so only its copy has the mode that both once had
-		return target.Copied == source.Mode.Perm()
-	}
-	changedAtSource := source.Copied != source.Mode.Perm()
-	outdatedCopy := target.Copied != 0 && target.Copied == target.Mode.Perm()
-	if changedAtSource || outdatedCopy {
-		return false
-	}
-	// An original with an older ctime is outdated too: a third site has opened the entry since.
-	changed := latest(p.target.Modified, time.Unix(0, target.Changed))
-	return changed.After(p.source.Modified)
+	former := cmp.Or(target.Copied, source.Copied) // only its copy has the former mode of an original
+	lost := former &^ target.Mode
+	return lost&source.Mode&notOwner != 0
 }
 
-// takeBackMode notes the overwrite of a source whose target has the same content, but was closed.
-func (r *Pass) takeBackMode(ctx context.Context, p pair) error {
+// handleClosed keeps a closed file. If its source has changed too, it is treated like a file that both sides have written.
+func (r *Pass) handleClosed(p pair, d difference) error {
 	r.progress.DoneObjects.Add(1)
-	return r.takeBack(ctx, p)
+	switch {
+	case p.onlyClosed(d):
+		r.keepClosed(p)
+		return nil
+	case r.collector == nil:
+		return r.keep(p)
+	}
+	p.conflict = true
+	return r.noteChange(p)
+}
+
+// onlyClosed reports whether a closed target seems to have the content of its source. It reads neither, because
+// each run asks again.
+func (p pair) onlyClosed(d difference) bool {
+	if p.target.Hashed() {
+		return d != different
+	}
+	// An original gets another ETag with its mode.
+	return p.source.Size == p.target.Size && p.target.Entry.HasTimeOf(p.source.Entry)
+}
+
+// keepClosed leaves the target of a pair as it is, and notes it for the operator. No content is missing, so the run is not blocked.
+func (r *Pass) keepClosed(p pair) {
+	if p.isFolder() {
+		r.folders.keepClosed(p.key)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.foreign = r.foreign.add(p)
 }

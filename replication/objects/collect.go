@@ -27,7 +27,6 @@ type collector struct {
 
 	doubtful *spool       // objects of the target that the source lacks, but seems to have had
 	created  atomic.Int64 // objects that the source lacked
-	closed   []string     // the folders that were closed at the target; only the scan adds to it
 
 	mu        sync.Mutex
 	collected knowledge       // the versions that back has copied
@@ -317,7 +316,7 @@ func (r *Pass) collect(ctx context.Context) error {
 	}
 	r.targets -= int(c.created.Load())
 	lacksVolume := len(r.missingVolumes(r.opts.Target, r.target)) > 0
-	switch count := int64(back.changes.count + len(c.closed)); {
+	switch count := int64(back.changes.count); {
 	case count == 0 && len(back.folders.removable) == 0:
 	case r.targets == 0 || lacksVolume || r.tooMany(count, int64(r.sources)):
 		if err := r.each(ctx, back.changes.list, r.overrule); err != nil {
@@ -326,9 +325,6 @@ func (r *Pass) collect(ctx context.Context) error {
 	default:
 		if err := r.opts.Confirm(ctx); err != nil {
 			return err
-		}
-		for _, key := range c.closed {
-			back.folders.note(key, outdated)
 		}
 		back.expectChanges()
 		if err := back.apply(ctx); err != nil {
@@ -342,7 +338,7 @@ func (r *Pass) collect(ctx context.Context) error {
 	for key := range back.folders.due { // their times at the source have changed
 		r.folders.note(key, altered)
 	}
-	// Unless they were closed, the folders that the source had keep their attributes: the site that serves wins.
+	// The folders that the source had keep their attributes: the site that serves wins.
 	return back.finishFolders(ctx, outdated, "")
 }
 

@@ -21,6 +21,7 @@ type folders struct {
 	// removable are removed if the source lacks them, and if they are empty by then. The value
 	// reports that one was empty already: no file in the trash then stands for it.
 	removable map[string]bool
+	closed    map[string]bool // they keep their attributes, even if they are due
 }
 
 // need is the reason why a folder is due. Greater values include the lesser ones.
@@ -55,6 +56,15 @@ func (f *folders) allowRemoval(key string, empty bool) {
 	f.removable[key] = f.removable[key] || empty
 }
 
+func (f *folders) keepClosed(key string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed == nil {
+		f.closed = map[string]bool{}
+	}
+	f.closed[key] = true
+}
+
 // noteDeleted allows the removal of the folders of a deleted file, whoever has made them.
 func (f *folders) noteDeleted(key string) {
 	for key = parentOf(key); key != ""; key = parentOf(key) {
@@ -84,12 +94,13 @@ func (r *Pass) compareFolders(ctx context.Context, p pair) {
 	if !r.attributesDiffer(p) {
 		return
 	}
-	r.folders.note(p.key, outdated)
 	if r.closedAtTarget(p) {
-		r.collector.closed = append(r.collector.closed, p.key)
+		r.keepClosed(p)
+		return
 	}
+	r.folders.note(p.key, outdated)
 	// The modes of new files may rely on a closed folder. In an open one, they would be made stricter.
-	if stricter(p.source.Entry, p.target.Entry) {
+	if closes := p.target.Entry.Mode&^p.source.Entry.Mode&notOwner != 0; closes {
 		_ = r.putFolder(ctx, p.key, "") // finishFolders repeats it, and reports its error
 	}
 }
@@ -111,7 +122,7 @@ func (c *copier) putFolder(ctx context.Context, key, condition string) error {
 // finishFolders gives the folders with at least a need their attributes. Its error ends the run.
 func (r *Pass) finishFolders(ctx context.Context, least need, condition string) error {
 	due := maps.Clone(r.folders.due) // no worker runs
-	maps.DeleteFunc(due, func(_ string, n need) bool { return n < least })
+	maps.DeleteFunc(due, func(key string, n need) bool { return n < least || r.folders.closed[key] })
 	filesFailed := r.failure() != nil
 	var finish func(ctx context.Context, key string, n need) error
 	finish = func(ctx context.Context, key string, n need) error {

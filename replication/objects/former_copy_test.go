@@ -83,3 +83,24 @@ func TestChangeOfAFormerCopyKeepsItsTime(t *testing.T) {
 	m.options.Full = true
 	m.expectEqual("full run after another change")
 }
+
+// TestClosedEntriesOfAFormerSourceAreKept reverses a dataset that follows no service, after a chmod that was not copied.
+func TestClosedEntriesOfAFormerSourceAreKept(t *testing.T) {
+	t.Parallel()
+	m := newMirror(t)
+	m.shell("mkdir -m 755 folder; echo 1 >folder/file; echo 1 >file; chmod 644 file")
+	m.expectEqual("first run")
+	m.shell("chmod 700 folder; chmod 660 file")
+	m.from, m.to = m.to, m.from
+	m.options.From, m.options.To = m.options.To, m.options.From
+	m.options.Target, m.options.Since, m.findings = "here", time.Now(), Findings{}
+
+	for range 2 {
+		m.mustRun()
+		if kept := m.findings.Foreign; kept == nil || kept.Count != 2 {
+			t.Fatalf("the run has kept %+v, expected the file and the folder", kept)
+		}
+	}
+	m.options.Discard = true
+	m.expectEqual("after --discard")
+}

@@ -438,9 +438,6 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	if p.extra() {
 		return r.handleExtra(ctx, p)
 	}
-	if r.closedAtTarget(p) && r.onlyTouched(ctx, p) {
-		return r.takeBackMode(ctx, p)
-	}
 	d, err := r.compare(ctx, p)
 	rel, foreign := unrelated, false
 	mayDiffer := d != equal || r.verifies(p.key) || r.recent(p)
@@ -474,6 +471,10 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 	case err != nil:
 		return r.fail(ctx, p.key, failed)
 	}
+	writtenAtTarget := foreign || rel == newer || rel == concurrent
+	if !writtenAtTarget && r.closedAtTarget(p) {
+		return r.handleClosed(p, d)
+	}
 	if d == unsettled && r.trees { // a new content must not be published before the files that it may name
 		return r.try(ctx, p, r.refreshing(p))
 	}
@@ -481,7 +482,6 @@ func (r *Pass) handle(ctx context.Context, p pair) error {
 		return r.try(ctx, p, r.copying(p))
 	}
 	looksChanged := d == different && !p.compared
-	writtenAtTarget := foreign || rel == newer || rel == concurrent
 	if looksChanged && !writtenAtTarget && r.onlyTouched(ctx, p) {
 		return r.try(ctx, p, r.refreshing(p))
 	}
