@@ -77,7 +77,9 @@ func (p *presented) list() []policy.Certificate {
 	defer p.mu.Unlock()
 	list := slices.Collect(maps.Keys(p.seen))
 	for _, h := range p.hosts {
-		list = append(list, h.second...)
+		if h.second != nil {
+			list = append(list, h.second.certificates...)
+		}
 	}
 	return list
 }
@@ -99,6 +101,7 @@ type Served struct {
 	Site         policy.SiteID
 	Address      string               // or host
 	Certificates []policy.Certificate // at least one; the first to expire comes first
+	Rejections   []Rejection
 }
 
 // Served returns the certificates of the configured targets, sorted by address.
@@ -109,7 +112,8 @@ func (p *Prober) Served(configured map[policy.TargetID]policy.Target) []Served {
 		of, known := configured[configuredID(id)]
 		if client := tlsClientOf(t.checker); client != nil && known {
 			all := append(byAddress[of.Address].Certificates, client.presented.list()...)
-			byAddress[of.Address] = Served{of.Site, of.Address, all}
+			rejections := append(byAddress[of.Address].Rejections, client.presented.rejections()...)
+			byAddress[of.Address] = Served{of.Site, of.Address, all, rejections}
 		}
 	}
 	p.mu.Unlock()
@@ -127,9 +131,13 @@ func (p *Prober) Served(configured map[policy.TargetID]policy.Target) []Served {
 	return list
 }
 
-// ServedAlarms returns an alarm for each address whose certificate is expiring or has expired.
+// ServedAlarms returns an alarm for each address whose certificate is expiring or has expired,
+// and another if its second certificate is invalid.
 func ServedAlarms(list []Served, now time.Time) (alarms []policy.AlarmStatus) {
 	for _, s := range list {
+		if len(s.Rejections) > 0 {
+			alarms = append(alarms, s.rejectionAlarm())
+		}
 		worst := policy.WorstExpiry(s.Certificates, now)
 		if worst.Stage == policy.NotExpiring {
 			continue
@@ -155,4 +163,18 @@ func ServedAlarms(list []Served, now time.Time) (alarms []policy.AlarmStatus) {
 		alarms = append(alarms, a)
 	}
 	return alarms
+}
+
+// rejectionAlarm names the oldest of the Rejections. It is only a warning, because clients may trust
+// an issuer that the check lacks.
+func (s Served) rejectionAlarm() policy.AlarmStatus {
+	first := slices.MinFunc(s.Rejections, func(a, b Rejection) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name)) })
+	return policy.AlarmStatus{
+		Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "certificate/" + s.Address + "/second", Shared: true, Since: first.Since,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("the second certificate of %s at %s is invalid, so some clients can fail", s.Address, s.Site),
+			Reason: fmt.Sprintf("%.80q: %.200s", first.Name, first.Reason),
+		},
+		Remedy: "repair its chain at that address, or add its issuer to the ca_file of the check",
+	}
 }

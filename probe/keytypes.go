@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/policy/words"
 )
 
 // A server can have an RSA and an ECDSA certificate for one name, and chooses by the preferences of
@@ -43,9 +44,22 @@ type hostState struct {
 	route   tlsRoute
 	leaf    *x509.Certificate // that the last check has got
 	checked time.Time
-	second  []policy.Certificate // the chain for the other type of key; nil if there is none
-	due     time.Time            // of the next handshake for it
-	refused bool                 // the last of these handshakes
+	second  *secondChain // nil if there is none
+	due     time.Time    // of the next handshake for it
+	refused bool         // the last of these handshakes
+}
+
+// secondChain has the certificates for the other type of key.
+type secondChain struct {
+	certificates []policy.Certificate
+	rejection    Rejection
+}
+
+// Rejection is the reason why a check would reject the second certificate of an address.
+type Rejection struct {
+	Name   string // of the certificate
+	Reason string // empty if it is valid, or has expired, which has its own alarm
+	Since  time.Time
 }
 
 // noteHost records the successful handshake of a check.
@@ -81,7 +95,7 @@ func (p *presented) dueHosts(now time.Time) []hostState {
 }
 
 // noteSecond records the chain for the other type of key, which is nil if the server has none.
-func (p *presented) noteSecond(host tlsHost, chain []policy.Certificate, now time.Time) {
+func (p *presented) noteSecond(host tlsHost, chain *secondChain, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h, known := p.hosts[host]
@@ -91,6 +105,10 @@ func (p *presented) noteSecond(host tlsHost, chain []policy.Certificate, now tim
 	h.due = now.Add(askAgainAfter)
 	switch {
 	case chain != nil:
+		chain.rejection.Since = now
+		if h.second != nil && h.second.rejection.Reason != "" {
+			chain.rejection.Since = h.second.rejection.Since
+		}
 		h.second = chain
 	case h.second == nil:
 		h.due = now.Add(askSingleAgainAfter)
@@ -161,7 +179,7 @@ func (p *Prober) isGone(t *target) bool {
 }
 
 // askForSecond returns the chain for the other type of key, or nil if the server has none.
-func (h hostState) askForSecond(ctx context.Context, timeout time.Duration) (second []policy.Certificate, answered bool) {
+func (h hostState) askForSecond(ctx context.Context, timeout time.Duration) (second *secondChain, answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	other := x509.RSA
@@ -184,11 +202,31 @@ func (h hostState) askForSecond(ctx context.Context, timeout time.Duration) (sec
 	if !forHost && !sameNames {
 		return nil, true
 	}
-	for _, c := range chain {
-		second = append(second, policy.CertificateOf(c))
+	return newSecondChain(chain, other, err), true
+}
+
+// newSecondChain describes the chain of a handshake that has ended with err.
+func newSecondChain(chain []*x509.Certificate, keyType x509.PublicKeyAlgorithm, err error) *secondChain {
+	list := words.Each(chain, policy.CertificateOf)
+	list[0].Name += " (" + keyType.String() + ")" // the operator's tools may show the first one
+	second := &secondChain{certificates: list}
+	expired := policy.WorstExpiry(list, time.Now()).Stage == policy.Expired
+	if err != nil && !expired {
+		second.rejection = Rejection{Name: list[0].Name, Reason: tlsRefusal(err)}
 	}
-	second[0].Name += " (" + other.String() + ")" // the operator's tools may show the first one
-	return second, true
+	return second
+}
+
+// rejections returns those of the second certificates of all virtual hosts.
+func (p *presented) rejections() (list []Rejection) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, h := range p.hosts {
+		if h.second != nil && h.second.rejection.Reason != "" {
+			list = append(list, h.second.rejection)
+		}
+	}
+	return list
 }
 
 // onlyKeyType returns a configuration that accepts one type of key. It needs TLS 1.2, whose cipher

@@ -3,6 +3,7 @@ package probe
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"io"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -129,7 +131,7 @@ func TestSecondCertificateStays(t *testing.T) {
 	t.Run("between rare checks with a redirect", func(t *testing.T) {
 		w := newSecondsWatch(t, hangUp)
 		w.check(earlier, "shop", "www")
-		w.presented.noteSecond(tlsHost{w.server, "www"}, []policy.Certificate{second}, time.Now())
+		w.presented.noteSecond(tlsHost{w.server, "www"}, &secondChain{certificates: []policy.Certificate{second}}, time.Now())
 		w.check(time.Now(), "shop", "www")
 		w.askTargets(t.Context())
 		if !slices.Contains(w.presented.list(), second) {
@@ -144,7 +146,7 @@ func TestSecondCertificateStays(t *testing.T) {
 	t.Run("while a balancer has no servers", func(t *testing.T) {
 		w := newSecondsWatch(t, hangUp)
 		w.check(time.Now(), "www")
-		w.presented.noteSecond(tlsHost{w.server, "www"}, []policy.Certificate{second}, earlier)
+		w.presented.noteSecond(tlsHost{w.server, "www"}, &secondChain{certificates: []policy.Certificate{second}}, earlier)
 		w.askTargets(t.Context())
 		if !slices.Contains(w.presented.list(), second) {
 			t.Error("it was forgotten")
@@ -177,5 +179,42 @@ func TestNoNeedlessHandshakesForSecondCertificates(t *testing.T) {
 				t.Errorf("found %d connections, expected %d", found, tc.want)
 			}
 		})
+	}
+}
+
+func TestRejectedSecondCertificate(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	const name = "www.shop.example"
+	files := []string{selfSigned(t, name, "rsa", "90"), selfSigned(t, name, "ecdsa", "90")}
+	var server tls.Config
+	var issuers []byte
+	for _, file := range files {
+		pair, err := tls.LoadX509KeyPair(file, file+".key")
+		if err != nil {
+			t.Fatal(err)
+		}
+		server.Certificates = append(server.Certificates, pair)
+		issuers = append(issuers, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]})...)
+	}
+	dir := t.TempDir()
+	testkit.WriteFiles(t, dir, map[string]string{"both.pem": string(issuers)})
+	port, _ := counted(t, &server, func(http.ResponseWriter, *http.Request) {})
+	var list []Target
+	configured := map[policy.TargetID]policy.Target{}
+	for label, settings := range map[string]TLS{"trusted": {CAFile: dir + "/both.pem"}, "unknown": {CAFile: files[0]}, "unverified": {SkipVerify: true}} {
+		target := httpTarget(port, HTTP{URL: "https://{address}/", Host: name, TLS: settings})
+		target.ID = policy.TargetID(label)
+		list = append(list, target.At(netip.MustParseAddr("127.0.0.1")))
+		configured[target.ID] = policy.Target{Site: "remote", Address: label}
+	}
+	p := New(Config{}, func(policy.Observation) {}, discard(), nil)
+	p.Set(list)
+	start(t, p)
+	testkit.Until(t, "the first checks", func() bool { return len(p.Served(configured)) == len(list) })
+	p.askTargets(t.Context())
+	alarms := ServedAlarms(p.Served(configured), time.Now())
+	if len(alarms) != 1 || alarms[0].Cause != "certificate/unknown/second" || !strings.Contains(alarms[0].Reason, "unknown authority") {
+		t.Errorf("found %+v, expected an alarm about the unknown issuer", alarms)
 	}
 }
