@@ -122,7 +122,7 @@ type Replayed struct {
 	Unlogged bool
 	// Unmapped has a warning if this host lacks the user of the server, so that its files keep their number.
 	Unmapped []string
-	// Warnings name the differences between a restored MariaDB server and its source. Each has a remedy.
+	// Warnings name the differences between a restored server and its source. Each has a remedy.
 	Warnings []string
 }
 

@@ -42,6 +42,7 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	}
 	var begin pglogrepl.LSN
 	if err == nil {
+		settings += s.collationsLine(ctx)
 		begin, err = requestBase(ctx, s.replication)
 	}
 	if err != nil {

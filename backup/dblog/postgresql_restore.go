@@ -30,7 +30,9 @@ import (
 // Restore creates a data directory from a base backup and the log. When the server starts, it recovers all transactions that
 // were committed until r.At.
 func (p *postgreSQL) Restore(ctx context.Context, r Restore) (Replayed, error) {
-	return p.restore(ctx, r, func(_ dataDirectory, w *segments) (err error) {
+	return p.restore(ctx, r, func(dir dataDirectory, w *segments) (err error) {
+		live, _ := dir.ReadFile(w.formerName(settingsFile)) // a warning is not worth a failed restore
+		w.done.Warnings = collationWarnings(live)
 		w.done.Unmapped = unmappedOwner(p.serverUser(), w.uid, r.To)
 		w.done.Start, err = startCommand(r.To)
 		return err

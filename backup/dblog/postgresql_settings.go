@@ -145,11 +145,9 @@ var harmless = regexp.MustCompile(`(?m)^(DateStyle|IntervalStyle|TimeZone|log_ti
 
 // setAside renames the configuration of the live server, and returns lines that would include it again. Any of its settings,
 // or of the files that it includes, could name a file, library or server that is in use or missing.
-//
-// The names have the timeline, so that the backup of a restored server keeps the files of the former restore.
 func (s *segments) setAside() (includes string, err error) {
 	for _, name := range []string{settingsFile, "postgresql.conf", "postgresql.auto.conf"} {
-		former := fmt.Sprintf("%s.timeline-%d", name, s.first)
+		former := s.formerName(name)
 		if err := s.root.Rename(name, former); errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {
@@ -161,6 +159,12 @@ func (s *segments) setAside() (includes string, err error) {
 		includes += "#include '" + former + "'\n"
 	}
 	return includes, nil
+}
+
+// formerName returns the name that setAside gives to a file. It has the timeline, so that the backup of a restored server
+// keeps the files of the former restore.
+func (s *segments) formerName(name string) string {
+	return fmt.Sprintf("%s.timeline-%d", name, s.first)
 }
 
 // configure makes the server recover at its next start, with a configuration of its own.
