@@ -120,7 +120,7 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		server.Log = m.Log
 		done, err = server.load(ctx, r, from)
 		if err == nil {
-			done.Warnings = host.warningsFor(ctx, server)
+			done.Warnings = append(host.warningsFor(ctx, server), server.linkedTableWarnings(ctx)...)
 		}
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -218,17 +219,19 @@ func (g lockGuard) Write(p []byte) (int, error) {
 	return g.to.Write(p)
 }
 
+// linkedTables selects the tables with the flag for a DATA DIRECTORY (64). The names in InnoDB are those of files.
+const linkedTables = `SELECT DISTINCT CONVERT(CONVERT(BINARY SUBSTRING_INDEX(name, '/', 1) USING filename) USING utf8mb4) AS db,
+  CONVERT(CONVERT(BINARY SUBSTRING_INDEX(SUBSTRING_INDEX(name, '/', -1), '#', 1) USING filename) USING utf8mb4) AS name
+FROM information_schema.innodb_sys_tables WHERE flag & 64 AND name NOT LIKE '%/#%' AND name NOT LIKE BINARY '%/FTS\_0%'`
+
 // adoptLinkedTables follows a copy of files. It copies the tables that had a DATA DIRECTORY, and have lost their link.
-// They still have the flag for it (64), with which OPTIMIZE TABLE and other rebuilds in place crash the server.
-// A table that a prepared XA transaction locks (error 1205) stays as it is. The names in InnoDB are those of files.
+// They still have the flag for it, with which OPTIMIZE TABLE and other rebuilds in place crash the server.
+// A table that a prepared XA transaction locks (error 1205) stays as it is: see linkedTableWarnings.
 const adoptLinkedTables = `DELIMITER ;;
 BEGIN NOT ATOMIC
   DECLARE backtick CHAR CHARACTER SET utf8mb4 DEFAULT CHAR(96);
   DECLARE CONTINUE HANDLER FOR 1205 BEGIN END;
-  FOR linked IN (
-    SELECT DISTINCT CONVERT(CONVERT(BINARY SUBSTRING_INDEX(name, '/', 1) USING filename) USING utf8mb4) AS db,
-      CONVERT(CONVERT(BINARY SUBSTRING_INDEX(SUBSTRING_INDEX(name, '/', -1), '#', 1) USING filename) USING utf8mb4) AS name
-    FROM information_schema.innodb_sys_tables WHERE flag & 64 AND name NOT LIKE '%/#%' AND name NOT LIKE BINARY '%/FTS\_0%')
+  FOR linked IN (` + linkedTables + `)
   DO
     EXECUTE IMMEDIATE CONCAT('SET STATEMENT sql_mode = ''ALLOW_INVALID_DATES'', foreign_key_checks = 0, check_constraint_checks = 0 ',
       'FOR ALTER TABLE ', backtick, REPLACE(linked.db, backtick, REPEAT(backtick, 2)), backtick, '.',
@@ -237,6 +240,25 @@ BEGIN NOT ATOMIC
 END;;
 DELIMITER ;
 `
+
+// linkedTableWarnings names the tables of a restored server that adoptLinkedTables has skipped.
+// A failure is a warning too, because the data is restored.
+func (m *mariaDB) linkedTableWarnings(ctx context.Context) []string {
+	var tables []string
+	client, err := m.open()
+	if err == nil {
+		defer func() { _ = client.Close() }()
+		tables, err = list(ctx, client, "SELECT CONCAT(db, '.', name) FROM ("+linkedTables+") linked ORDER BY 1")
+	}
+	if err != nil {
+		return []string{"the tables that had a DATA DIRECTORY were not checked: " + err.Error()}
+	}
+	if len(tables) == 0 {
+		return nil
+	}
+	return []string{"OPTIMIZE TABLE can crash the server for tables that had a DATA DIRECTORY and were locked. " +
+		"End the transactions that XA RECOVER lists, and run ALTER TABLE … FORCE, ALGORITHM = COPY for " + strings.Join(tables, ", ")}
+}
 
 // unpackFiles restores the output of mariadb-backup to an empty directory, and returns its position in the log.
 func (d serverDirectory) unpackFiles(ctx context.Context, base io.Reader) (logPosition, error) {
