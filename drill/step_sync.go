@@ -164,7 +164,11 @@ func (x *execution) describe(data []plan.DrillData) (evidence []string) {
 		data[i].Age, data[i].Goal = max(0, cmp.Or(d.Time, x.run.Started).Sub(r.choice.Until)), r.dataset.RPO
 		d.DataAge = max(d.DataAge, data[i].Age)
 		warnings := slices.DeleteFunc(slices.Insert(data[i].Warnings, 0, r.choice.Warning), func(w string) bool { return w == "" })
-		data[i].Warnings = words.Each(warnings[:min(len(warnings), maxWarnings)], func(w string) string { return fmt.Sprintf("%.300s", printable(w)) })
+		warnings = words.Each(warnings, func(w string) string { return fmt.Sprintf("%.300s", printable(w)) })
+		if len(warnings) > maxWarnings {
+			x.log.Warn("restored with warnings", "dataset", r.dataset.Name, "warnings", strings.Join(warnings, "; "))
+		}
+		data[i].Warnings = replication.FirstWarnings(warnings, maxWarnings)
 	}
 	d.Data = data
 	if len(parts) > 0 {

@@ -135,7 +135,7 @@ const maxRestoreWarnings = 3
 // with returns s with the results of its task.
 func (s Restore) with(t restorer.TaskStatus) Restore {
 	s.Prepared, s.Former, s.Swapped, s.Installed = t.Prepared, t.Former, t.Swapped, t.Phase == restorer.Installed
-	s.Prepared.Warnings = s.Prepared.Warnings[:min(len(s.Prepared.Warnings), maxRestoreWarnings)]
+	s.Prepared.Warnings = replication.FirstWarnings(s.Prepared.Warnings, maxRestoreWarnings)
 	return s
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
+	"github.com/scloudstack/pharos/replication/restorer"
 	"github.com/scloudstack/pharos/safeguard/bounded"
 )
 
@@ -493,5 +494,14 @@ func TestSlowLastPoint(t *testing.T) {
 			run = w.follow(ctx, Request{Kind: Switchover}, func(r Run) bool { return r.State != Running })
 		})
 		w.expect(t, recordTexts(run), "done: ")
+	}
+}
+
+func TestOmittedWarningsOfRestoreAreCounted(t *testing.T) {
+	var task restorer.TaskStatus
+	task.Prepared.Warnings = []string{"a", "b", "c", "d", "e"}
+	got := Restore{}.with(task).Prepared.Warnings
+	if len(got) != 4 || !strings.Contains(got[3], "2 more warnings") || task.Prepared.Warnings[3] != "d" {
+		t.Errorf("found %q of %q, expected three warnings and the number of the others", got, task.Prepared.Warnings)
 	}
 }

@@ -37,6 +37,16 @@ func (p *Prepared) warn(text string) {
 	}
 }
 
+// FirstWarnings returns the first warnings of a restore for a record, and the number of the others.
+// The node that restores must log them all.
+func FirstWarnings(all []string, most int) []string {
+	if len(all) <= most {
+		return all
+	}
+	rest := words.Count(len(all)-most, "more warning") + ": see the log of the node that has restored it"
+	return append(slices.Clone(all[:most]), rest)
+}
+
 // Fetch writes a state to dir, and executes nothing of it. A database then needs dblog.Replay. The recovery point of a single
 // file makes dir that file. Damage and a log that ends early are errors.
 //

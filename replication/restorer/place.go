@@ -237,6 +237,9 @@ func (p *place) prepare(ctx context.Context, want desired) error {
 	} else if err != nil {
 		return err
 	}
+	for _, text := range result.Warnings { // the record of a run has only the first ones
+		p.log.Warn("restored with a warning", "run", j.Run, "warning", text)
+	}
 	j.Phase, j.Result = Prepared, result
 	return p.save(j)
 }
