@@ -61,6 +61,10 @@ func (d *doctor) stores() {
 			targets = ds.Stores()
 		}
 		for _, l := range targets {
+			hasPlainTrash := ds.Points == nil && l.Dir == "" // recovery points are encrypted
+			if hasPlainTrash && d.usable(l) {
+				d.startAll("trash of "+ds.Name, func(ctx context.Context) []Finding { return d.publicTrash(ctx, l) })
+			}
 			if ds.RunOn == "" {
 				unpinned[l.Name] = append(unpinned[l.Name], ds.Name)
 			}
@@ -172,6 +176,24 @@ func keepsObjects(ctx context.Context, source replication.Location) bool {
 	}
 	o, err := store.First(ctx, at.Store, at.Prefix)
 	return err == nil && !o.Expires
+}
+
+// publicTrash warns of a bucket that publishes the deleted objects of a copy. Other tests report a store that fails.
+func (d *doctor) publicTrash(ctx context.Context, l replication.Location) []Finding {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	at, err := l.Open()
+	if err != nil {
+		return nil
+	}
+	if public, _ := store.PublishesFolder(ctx, at.Store); !public {
+		return nil
+	}
+	return []Finding{{
+		Result: Warning,
+		Text:   fmt.Sprintf("anybody who reaches %s can read %s, which has deleted objects and the names of others", l.Name, store.Folder),
+		Remedy: fmt.Sprintf("leave %s* out of the public keys in the policy of the bucket %s", store.Folder, l.S3.Bucket),
+	}}
 }
 
 // unnoticedRevert warns of a source in which the copies could not store their generation.

@@ -44,6 +44,28 @@ datasets: {files: {from: {node: a, path: $DIR}, to: cloud}}`)
 		row{"cloud", Failed, ".../s3.key does not exist", "... write the access key and its secret into it"})
 }
 
+func TestPublicBucketPublishesTheTrash(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	server, f := storetest.StartServer(t), newFolder(t)
+	bucket := server.Settings(t, "site")
+	f.write("east/report", "text")
+	in := f.load(single("replicate") + fmt.Sprintf(`
+stores: {east: {node: a, dir: $DIR/east}, cloud: {site: east, s3: {endpoint: %q, bucket: %s, credentials_file: %q}}}
+datasets: {files: {from: east, to: cloud}}`, bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile))
+	source, target := row{"source of files", OK, "...", ""}, row{"cloud", OK, "...", ""}
+	expect(t, in, "stores", source, target)
+
+	publish := func(keys string) {
+		const policy = `{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::%s/%s"}]}`
+		must(t, server.Client(t).SetBucketPolicy(t.Context(), bucket.Bucket, fmt.Sprintf(policy, bucket.Bucket, keys)))
+	}
+	publish("images/*")
+	expect(t, in, "stores", source, target)
+	publish("*")
+	expect(t, in, "stores", source, row{"trash of files", Warning, "anybody who reaches cloud can read .pharos/...", "..."}, target)
+}
+
 // TestSourceWithoutGeneration has a file in the place of the folder, because permissions do not stop root.
 func TestSourceWithoutGeneration(t *testing.T) {
 	t.Parallel()
