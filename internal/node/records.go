@@ -40,13 +40,38 @@ func (d *deployment) plainName(name string) policy.PlainName {
 	}
 }
 
-// hasHintsFor reports whether a record in any served zone has address hints for a canonical name.
+// hasHintsFor reports whether a record in any served zone has address hints for a canonical name, or for an alias of it.
 func (d *deployment) hasHintsFor(name string) bool {
 	for i := range d.zones {
-		if served := d.zones[i].served; served != nil {
-			if _, found := served.HintFor(name); found {
+		served := d.zones[i].served
+		if served == nil {
+			continue
+		}
+		if _, found := served.HintFor(name); found {
+			return true
+		}
+		for _, b := range served.Bindings() {
+			mayBeAlias := b.Target != b.Owner // a name with records has no CNAME record
+			if b.Hints && mayBeAlias && d.isAliasOf(b.Target, name) {
 				return true
 			}
+		}
+	}
+	return false
+}
+
+// isAliasOf reports whether the CNAME records and wildcards of the served zones lead from a canonical name to another.
+func (d *deployment) isAliasOf(alias, name string) bool {
+	const maxAliases = 8
+	for range maxAliases {
+		z := d.closestZone(alias)
+		if z == nil || z.served == nil {
+			return false
+		}
+		plain := z.served.Plain(alias)
+		alias = cmp.Or(plain.Alias, plain.Wildcard)
+		if alias == "" || alias == name {
+			return alias == name
 		}
 	}
 	return false

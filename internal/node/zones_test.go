@@ -382,10 +382,10 @@ func TestAddressHintsInAnotherZone(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.withOther()
-	r.writeZone(1, "app IN HTTPS 1 a.other.example. ipv4hint=192.0.2.1\n")
-	r.writeOther(10, "a IN A 192.0.2.1\nb IN A 192.0.2.2\n")
+	r.writeZone(1, "app IN HTTPS 1 a.other.example. ipv4hint=192.0.2.1\napi IN HTTPS 1 edge ipv4hint=192.0.2.3\nedge IN CNAME c.other.example.\n")
+	r.writeOther(10, "a IN A 192.0.2.1\nb IN A 192.0.2.2\nc IN A 192.0.2.3\n")
 	r.start()
-	for name, want := range map[string]bool{"a.other.example.": true, "b.other.example.": false} {
+	for name, want := range map[string]bool{"a.other.example.": true, "b.other.example.": false, "c.other.example.": true} {
 		if got := r.node.state().running.plainName(name).Hints; got != want {
 			t.Errorf("%s has hints: %t, expected %t", name, got, want)
 		}
