@@ -75,7 +75,8 @@ func filesHost(dir *os.Root) mariaHost {
 // A failure is a warning too, because the data is restored.
 func (h mariaHost) warningsFor(ctx context.Context, server *mariaDB) (warnings []string) {
 	if h.At.IsZero() {
-		return nil
+		return []string{"the base backup lacks the time zone of its source, and may lack its settings: " +
+			"if this server has others, check times that a replayed ALTER TABLE has converted, and full-text searches"}
 	}
 	var own mariaHost
 	client, err := server.open()

@@ -85,20 +85,44 @@ func (s mariaSettings) options() []string {
 // installOptions returns arguments for mariadb-install-db. The other settings don't concern the tables that it creates.
 func (s mariaSettings) installOptions() []string { return s.named(caseOfNames).options() }
 
-// lackedByHost returns a warning if the server of this host would not find the restored tables by their names.
+// lackedByHost returns warnings if the server of this host would not find the restored tables, or their rows.
 // defaults is the output of mariadbd --print-defaults, which counts only if it names that data directory.
-func (s mariaSettings) lackedByHost(defaults, dir string) []string {
+func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
 	host := hostOptions(defaults)
 	datadir, _ := filepath.EvalSymlinks(host["datadir"]) // it may not exist
+	if datadir != dir {
+		return nil
+	}
 	value, set := host[caseOfNames]
 	if set && value == "" { // an option without a value
 		value = "1"
 	}
 	own, source := caseOfNames+"="+cmp.Or(value, "0"), append(s.named(caseOfNames), caseOfNames+"=0")[0]
-	if datadir != dir || own == source {
-		return nil
+	if own != source {
+		warnings = append(warnings, "the server of this host lacks "+source+", so applications may not find their tables: add it to its configuration")
 	}
-	return []string{"the server of this host lacks " + source + ", so applications may not find their tables: add it to its configuration"}
+	if lacked := s.otherIndexSettings(host); len(lacked) > 0 {
+		warnings = append(warnings, "the server of this host lacks "+words.And(lacked)+
+			", so indexes of full text or generated columns can miss rows: add that to its configuration")
+	}
+	return warnings
+}
+
+// indexVariables are the numbers among carriedVariables on which the entries of existing indexes depend.
+var indexVariables = []string{
+	"ft_min_word_len", "ft_max_word_len", "innodb_ft_min_token_size", "innodb_ft_max_token_size", "div_precision_increment", "default_week_format",
+}
+
+// otherIndexSettings returns the source's lines for the indexVariables that have another value in the options of a host.
+func (s mariaSettings) otherIndexSettings(host map[string]string) (lines []string) {
+	for _, v := range carriedVariables {
+		name, usual := v[0], v[1]
+		own, source := name+"="+cmp.Or(host[name], usual), append(s.named(name), name+"="+usual)[0]
+		if slices.Contains(indexVariables, name) && own != source {
+			lines = append(lines, source)
+		}
+	}
+	return lines
 }
 
 // These conditions select the plugins that become settings. A dump installs its plugins by statements, which also

@@ -58,3 +58,23 @@ func TestSettingsThatOnlyTheTargetHas(t *testing.T) {
 		}
 	}
 }
+
+func TestNumbersThatDifferOnTheHost(t *testing.T) {
+	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"ft_min_word_len=2", "default_storage_engine=Aria"}
+	for options, want := range map[string]string{
+		"--ft-min-word-len=2": "",
+		"":                    "lacks ft_min_word_len=2, so",
+		"--ft-min-word-len=2 --default-week-format=3": "lacks default_week_format=0, so",
+	} {
+		got := strings.Join(source.lackedByHost("mariadbd would have been started with:\n--datadir="+dir+" "+options+" \n", dir), "\n")
+		if !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%q: found %q, expected %q", options, got, want)
+		}
+	}
+}
+
+func TestBaseBackupWithoutItsHostWarns(t *testing.T) {
+	if got := parseHost([]byte("-- of an earlier build\n")).warningsFor(t.Context(), nil); len(got) != 1 {
+		t.Errorf("found %q, expected a warning", got)
+	}
+}
