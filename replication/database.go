@@ -62,6 +62,8 @@ type LogState struct {
 	Inexact string `json:"inexact,omitempty"`
 	// InexactLogs are the periods in which Inexact was set, the earliest first.
 	InexactLogs []InexactLog `json:"inexact_logs,omitempty"`
+	// LogSettings are those of the server whose log was stored last: see dblog.Options.KeepSettings.
+	LogSettings string `json:"log_settings,omitempty"`
 	// TablesAtRisk names the tables that the last base backup may not have exactly. They do no harm to the log.
 	TablesAtRisk string `json:"tables_at_risk,omitempty"`
 	// LogPosition is the position up to which a restore must find the log to be complete to State.CompleteTo.

@@ -208,6 +208,7 @@ func (j logCopy) streamOnce(ctx context.Context, login database.Login, complete 
 	server, err := j.method.server(j.job, login, dblog.Options{
 		Log: log, Complete: complete, Inexact: j.setInexact, AfterGap: state.Base.IsZero(),
 		Last: state.storedEnd(), KeepBranch: !j.mayReturn(ctx, member), Branched: func() { j.branch(member) },
+		Settings: state.LogSettings, KeepSettings: func(text string) { j.report(func(s *State) { s.LogSettings = text }) },
 	})
 	if err != nil {
 		return err

@@ -87,6 +87,10 @@ type Options struct {
 	// Inexact receives the reason why the stored log may not restore the database exactly, or "", before each call of
 	// Complete. It may be nil.
 	Inexact func(reason string)
+	// KeepSettings receives the settings of the server when they change. Most changes need a restart, so the next
+	// stream gets them as Settings, on whichever node it runs. If it is nil, changes are not noticed.
+	KeepSettings func(string)
+	Settings     string
 	// InexactTables are left out of BaseBackup.Inexact, because an operator has accepted them. Each is DATABASE.TABLE.
 	InexactTables []string
 

@@ -199,21 +199,28 @@ func (s mariaSettings) requireOf(server mariaSettings) error {
 }
 
 // changedSettings returns the reason why the log no longer fits the last base backup, or "". It returns each change
-// once, because a new base backup follows an inexact log. The last settings are in a file: most changes need a restart.
+// once, because a new base backup follows an inexact log.
 func (b *binlog) changedSettings(ctx context.Context) (string, error) {
+	if b.KeepSettings == nil {
+		return "", nil
+	}
 	now, err := readSettings(ctx, b.client, pluginsOfFiles)
 	if err != nil {
 		return "", err
 	}
-	file, server := b.Folder+".settings", serverOf(b.stream)+"\n"
-	last, _ := os.ReadFile(file) // it is missing before the first stream
-	if string(last) == server+now.String() {
+	last, server := b.Settings, serverOf(b.stream)+"\n"
+	if last == "" {
+		file, _ := os.ReadFile(b.Folder + ".settings") // only earlier builds have written it
+		last = string(file)
+	}
+	if present := server + now.String(); present != b.Settings {
+		b.Settings = present
+		b.KeepSettings(present)
+	}
+	if last == b.Settings {
 		return "", nil
 	}
-	if err := os.WriteFile(file, []byte(server+now.String()), 0o600); err != nil {
-		return "", err
-	}
-	text, sameServer := strings.CutPrefix(string(last), server)
+	text, sameServer := strings.CutPrefix(last, server)
 	if !sameServer { // its log needs a new base backup anyway
 		return "", nil
 	}

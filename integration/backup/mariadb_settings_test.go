@@ -2,8 +2,10 @@ package backup
 
 import (
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/backup/dblog"
 	db "github.com/scloudstack/pharos/database"
@@ -95,6 +97,28 @@ func TestMariaDBSettingsChange(t *testing.T) {
 	}
 	if out, err := n.restore("stock", "--to", newServer(t, "mysql").dir+"/new"); err != nil {
 		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// TestMariaDBSettingsChangeDuringMove lets a node without local files of the log continue it.
+func TestMariaDBSettingsChangeDuringMove(t *testing.T) {
+	tier.Soak(t, 20*time.Second)
+	t.Parallel()
+	m := createMariaDB(t)
+	n := newBackupNode(t, "mariadb", m.dsn("pharos_backup:change-me"))
+	base := n.await(func(s status) bool { return !s.CompleteTo.IsZero() }).Base
+	for _, options := range [][]string{nil, {"--div-precision-increment=9"}} {
+		n.Stop(10 * time.Second)
+		if out, err := exec.Command("find", n.dir, "-name", "*.settings", "-delete").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		m.restartWith(options...)
+		moved := m.moment()
+		n.Start()
+		s := n.await(func(s status) bool { return s.CompleteTo.After(moved) })
+		if s.Base.After(base) != (options != nil) {
+			t.Errorf("with %q: found %+v, expected a new base backup only after a change", options, s)
+		}
 	}
 }
 
