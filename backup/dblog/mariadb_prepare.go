@@ -225,7 +225,9 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 	if err = cmp.Or(server.wait(), err); err != nil { // a crash is the cause of other errors
 		return nil, cmp.Or(ctx.Err(), err)
 	}
-	if o.Present != "" {
+	// A dump without settings was loaded with the defaults. Copied files without a record may have had any.
+	settingsKnown := d.Dump || d.Settings != "" || !d.Host.At.IsZero()
+	if o.Present != "" && settingsKnown {
 		warnings = append(warnings, parseMariaSettings(d.Settings).lackedByHost(outputOf(mariaDBServer(), "--print-defaults"), o.Present)...)
 	}
 	return warnings, d.removeMatches(stageFolder, "pharos-private.*")

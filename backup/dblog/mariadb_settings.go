@@ -85,7 +85,7 @@ func (s mariaSettings) options() []string {
 // installOptions returns arguments for mariadb-install-db. The other settings don't concern the tables that it creates.
 func (s mariaSettings) installOptions() []string { return s.named(caseOfNames).options() }
 
-// lackedByHost returns warnings if the server of this host would not find the restored tables, or their rows.
+// lackedByHost returns warnings if the server of this host has other settings than the source of the restored data.
 // defaults is the output of mariadbd --print-defaults, which counts only if it names that data directory.
 func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
 	host := hostOptions(defaults)
@@ -93,36 +93,49 @@ func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
 	if datadir != dir {
 		return nil
 	}
-	value, set := host[caseOfNames]
-	if set && value == "" { // an option without a value
-		value = "1"
+	var others []string
+	for _, v := range carriedVariables {
+		name, usual := v[0], v[1]
+		source := append(s.named(name), name+"="+usual)[0]
+		own := hostValue(host, name, usual)
+		switch {
+		case sameValue(own, strings.TrimPrefix(source, name+"=")):
+		case name == "ft_stopword_file" && own != "" && own != usual: // the settings never name a file: see mariaHost
+		case name == caseOfNames:
+			warnings = append(warnings, "the server of this host lacks "+source+", so applications may not find their tables: add it to its configuration")
+		default:
+			others = append(others, source)
+		}
 	}
-	own, source := caseOfNames+"="+cmp.Or(value, "0"), append(s.named(caseOfNames), caseOfNames+"=0")[0]
-	if own != source {
-		warnings = append(warnings, "the server of this host lacks "+source+", so applications may not find their tables: add it to its configuration")
-	}
-	if lacked := s.otherIndexSettings(host); len(lacked) > 0 {
-		warnings = append(warnings, "the server of this host lacks "+words.And(lacked)+
-			", so indexes of full text or generated columns can miss rows: add that to its configuration")
+	if len(others) > 0 {
+		warnings = append(warnings, "the server of this host lacks "+words.And(others)+
+			", so indexes can miss rows, or statements can have other results: add that to its configuration")
 	}
 	return warnings
 }
 
-// indexVariables are the numbers among carriedVariables on which the entries of existing indexes depend.
-var indexVariables = []string{
-	"ft_min_word_len", "ft_max_word_len", "innodb_ft_min_token_size", "innodb_ft_max_token_size", "div_precision_increment", "default_week_format",
+// hostValue returns the value that the options of a host give to a variable with a default. A switch is 0 or 1.
+func hostValue(host map[string]string, name, usual string) string {
+	value, set := host[name]
+	_, skipped := host["skip_"+name]
+	isSwitch := usual == "0" || usual == "1"
+	switch {
+	case skipped:
+		return "0"
+	case !set:
+		return usual
+	case isSwitch && slices.Contains([]string{"", "on", "true"}, strings.ToLower(value)):
+		return "1"
+	case isSwitch && slices.Contains([]string{"off", "false"}, strings.ToLower(value)):
+		return "0"
+	}
+	return value
 }
 
-// otherIndexSettings returns the source's lines for the indexVariables that have another value in the options of a host.
-func (s mariaSettings) otherIndexSettings(host map[string]string) (lines []string) {
-	for _, v := range carriedVariables {
-		name, usual := v[0], v[1]
-		own, source := name+"="+cmp.Or(host[name], usual), append(s.named(name), name+"="+usual)[0]
-		if slices.Contains(indexVariables, name) && own != source {
-			lines = append(lines, source)
-		}
-	}
-	return lines
+// sameValue reports whether two values differ only in their case, and in the order of a list.
+func sameValue(a, b string) bool {
+	parts := func(value string) []string { return slices.Sorted(strings.SplitSeq(strings.ToLower(value), ",")) }
+	return slices.Equal(parts(a), parts(b))
 }
 
 // These conditions select the plugins that become settings. A dump installs its plugins by statements, which also

@@ -60,7 +60,7 @@ func TestSettingsThatOnlyTheTargetHas(t *testing.T) {
 }
 
 func TestNumbersThatDifferOnTheHost(t *testing.T) {
-	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"ft_min_word_len=2", "default_storage_engine=Aria"}
+	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"ft_min_word_len=2"}
 	for options, want := range map[string]string{
 		"--ft-min-word-len=2": "",
 		"":                    "lacks ft_min_word_len=2, so",
@@ -69,6 +69,27 @@ func TestNumbersThatDifferOnTheHost(t *testing.T) {
 		got := strings.Join(source.lackedByHost("mariadbd would have been started with:\n--datadir="+dir+" "+options+" \n", dir), "\n")
 		if !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("%q: found %q, expected %q", options, got, want)
+		}
+	}
+}
+
+func TestSpellingsOfSettingsOnTheHost(t *testing.T) {
+	dir := must(filepath.EvalSymlinks(t.TempDir()))
+	for _, c := range []struct{ source, options, lacked string }{
+		{"", "", ""},
+		{"", "--default-storage-engine=innodb --innodb-ft-enable-stopword=ON --mysql56-temporal-format --old-mode=utf8_is_utf8mb3", ""},
+		{"", "--ft-stopword-file=/etc/stopwords", ""}, // no base backup has that path among its settings
+		{"default_regex_flags=DOTALL,MULTILINE", "--default-regex-flags=multiline,dotall", ""},
+		{"innodb_ft_enable_stopword=0", "--skip-innodb-ft-enable-stopword", ""},
+		{"old_mode= ft_stopword_file=", "--old-mode= --ft-stopword-file=", ""},
+		{"old_mode=", "", "old_mode="},
+		{"ft_stopword_file=", "", "ft_stopword_file="},
+		{"", "--default-regex-flags=DOTALL", "default_regex_flags="},
+		{"", "--innodb-ft-enable-stopword=off", "innodb_ft_enable_stopword=1"},
+	} {
+		got := strings.Join(parseMariaSettings(c.source).lackedByHost("started with:\n--datadir="+dir+" "+c.options+" \n", dir), "\n")
+		if (got == "") != (c.lacked == "") || got != "" && !strings.Contains(got, "lacks "+c.lacked+", so") {
+			t.Errorf("%+v: found %q", c, got)
 		}
 	}
 }

@@ -255,7 +255,7 @@ func TestPrepareMariaDB(t *testing.T) {
 				source.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
 			}
 			p := newPreparation(t, db.MariaDB, source.dsn("pharos_backup:change-me"), target.server)
-			source.sql("OPTIMIZE TABLE stock.far")
+			source.sql("OPTIMIZE TABLE stock.far; CREATE TABLE stock.farther (a INT) DATA DIRECTORY '" + source.dir + "/far'")
 			source.sql(insert)
 			source.rotate()
 			source.sql(insert)
