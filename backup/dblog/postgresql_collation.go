@@ -35,7 +35,9 @@ func (s *stream) collationsLine(ctx context.Context) string {
 func collationWarnings(settings []byte) []string {
 	_, line, _ := strings.Cut(string(settings), collationsComment)
 	var versions map[string]string
-	_ = json.Unmarshal([]byte(line), &versions) // earlier base backups lack it
+	if json.Unmarshal([]byte(line), &versions) != nil { // earlier base backups lack it
+		return []string{"the base backup lacks the version of its collations: if PostgreSQL warns of a mismatch, run REINDEX DATABASE before clients write"}
+	}
 	if len(versions) == 0 {
 		return nil
 	}
