@@ -247,6 +247,8 @@ type note struct {
 	Overlap string `json:"overlap,omitempty"`
 	// CopiedTo is the time to which that copy was complete, if that is known and before the Time of the point; else zero.
 	CopiedTo time.Time `json:"copied_to,omitzero"`
+	// LagUnknown reports that the state of such a copy could not be read, so that the files can be of any earlier time.
+	LagUnknown bool `json:"lag_unknown,omitzero"`
 	// Excluded has the patterns of the files that the point lacks, also those of a copy that writes its source.
 	// It is empty if there are none, and nil if they are not recorded.
 	Excluded []string `json:"excluded,omitzero"`
@@ -433,7 +435,8 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.Method, p.Version, p.Server, p.Inexact = from.Method, from.Version, from.Server, from.Inexact
 		p.ServerNeeds, p.Transactions, p.Tables = from.ServerNeeds, from.Transactions, from.Tables
 		p.TableKeys = from.TableKeys
-		p.Overlap, p.CopiedTo, p.Excluded = overlap, from.CopiedTo, from.Excluded
+		p.Overlap, p.Excluded = overlap, from.Excluded
+		p.CopiedTo, p.LagUnknown = from.CopiedTo, from.LagUnknown
 		p.Owners, p.Holes = files.needs.result()
 		p.Names = files.needs.names()
 		if files.machine != nil {

@@ -43,8 +43,9 @@ type Source struct {
 	Excluded []string
 	// Overlap returns Point.Overlap when all files are read. It may be nil.
 	Overlap func(context.Context) string
-	// CopiedTo is that of Point.
-	CopiedTo time.Time
+	// CopiedTo and LagUnknown are those of Point.
+	CopiedTo   time.Time
+	LagUnknown bool
 	// Log returns the values for Point, after Finish. It may be nil.
 	Log func() (endPosition string, _ LogNote)
 	// Finish is called when the data is stored: after an error, there is no recovery point. It may be nil.

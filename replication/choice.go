@@ -371,6 +371,9 @@ func (s pointCopy) choice(p backup.Point) Choice {
 	if p.Suspect != nil {
 		warning = "the recovery point is suspect: " + ChangeText(p.Suspect)
 	}
+	if p.LagUnknown {
+		warning = joinReasons(warning, "the recovery point is of a copy whose lag is unknown, so more can be lost than the changes since its time")
+	}
 	return Choice{
 		Warning: joinReasons(warning, words.Prefix("the recovery point is inconsistent: ", p.Overlap), words.Prefix("the data may be inexact: ", p.Inexact)),
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,

@@ -250,7 +250,8 @@ func (m pointMethod) backup(ctx context.Context, r *pointRun) (point backup.Poin
 		from, err := backup.OpenSource(m.Source.Dir)
 		from.AcceptEmpty, from.Time = r.accept, began
 		from.Exclude, from.Excluded = m.Exclude, held.excluded(m.Dataset)
-		from.Overlap, from.CopiedTo = held.inconsistency, r.copiedTo(ctx, held, began)
+		from.Overlap = held.inconsistency
+		from.CopiedTo, from.LagUnknown = r.copiedTo(ctx, held, began)
 		from.Finish = func(ctx context.Context) error { return r.job.confirmDirection(ctx, r.direction, r.home) }
 		if err == nil || r.accept && errors.Is(err, backup.ErrEmpty) {
 			point, err = r.store(ctx, from)

@@ -166,19 +166,24 @@ func (held heldCopies) excluded(d Dataset) []string {
 }
 
 // copiedTo returns the earliest time to which one of the copies is complete. It is zero if none is known to be before began.
-func (r *pointRun) copiedTo(ctx context.Context, held heldCopies, began time.Time) (earliest time.Time) {
+// unknown reports that the control record of one of them could not be read.
+func (r *pointRun) copiedTo(ctx context.Context, held heldCopies, began time.Time) (earliest time.Time, unknown bool) {
 	for _, c := range held {
-		if t := r.completeTo(ctx, c); !t.IsZero() && t.Before(cmp.Or(earliest, began)) {
+		t, err := r.completeTo(ctx, c)
+		if err != nil {
+			r.job.log.Warn("the lag of a copy is unknown", "copy", c.dataset, "error", err)
+			unknown = true
+		} else if !t.IsZero() && t.Before(cmp.Or(earliest, began)) {
 			earliest = t.UTC()
 		}
 	}
-	return earliest
+	return earliest, unknown
 }
 
-// completeTo returns the time to which a copy is complete. It is zero if that is not known, or if no run writes there.
-func (r *pointRun) completeTo(ctx context.Context, c *heldCopy) time.Time {
+// completeTo returns the time to which a copy is complete. It is zero if it never was, or if no run writes there.
+func (r *pointRun) completeTo(ctx context.Context, c *heldCopy) (time.Time, error) {
 	if c.before.Target == "" {
-		return time.Time{}
+		return time.Time{}, nil
 	}
 	d, err := r.job.cfg.Find(c.dataset)
 	if err == nil {
@@ -186,14 +191,14 @@ func (r *pointRun) completeTo(ctx context.Context, c *heldCopy) time.Time {
 	}
 	target, unknown := d.Target(c.before.Target)
 	if err != nil || unknown != nil {
-		return time.Time{}
+		return time.Time{}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, chooseGrace) // the record may be at a lost site, which must not delay a backup
 	defer cancel()
 	d.trust = r.job.dataset.trust
 	j := newJob(Config{}, d, target, slog.New(slog.DiscardHandler))
-	_ = j.readLease(ctx) // the state stays empty
-	return j.status().LastComplete()
+	err = j.readLease(ctx)
+	return j.status().LastComplete(), err
 }
 
 func (held heldCopies) release() {

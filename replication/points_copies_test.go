@@ -150,6 +150,15 @@ func TestBackupOfACopyHasTheTimeOfThatCopy(t *testing.T) {
 	found, err := Choose(t.Context(), []Dataset{rig.dataset}, time.Time{})
 	if err != nil || !found[0].CopiedTo.Equal(want) {
 		t.Errorf("found %+v and %v, expected files of %s", found, err, want)
+	} else if found[0].Warning != "" {
+		t.Errorf("found the warning %q, expected none", found[0].Warning)
+	}
+
+	rig.job.cfg.Datasets[0].Targets[0].Dir += "/missing" // the marker still shows the copy
+	rig.backUp(t)
+	found, err = Choose(t.Context(), []Dataset{rig.dataset}, time.Time{})
+	if err != nil || !strings.Contains(found[0].Warning, "lag is unknown") {
+		t.Errorf("found %+v and %v, expected a warning without the control record", found, err)
 	}
 }
 

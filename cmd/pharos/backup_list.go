@@ -157,10 +157,12 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 			state = cs(yellow, one.DependencyText())
 		case one.Verified:
 			state = cs(green, "verified")
-		case isOfLateCopy(one):
+		case isOfLateCopy(one) || one.LagUnknown:
 			state = c("not verified")
 		}
-		if isOfLateCopy(one) {
+		if one.LagUnknown {
+			state.text += ", files of an unknown age"
+		} else if isOfLateCopy(one) {
 			state.text += c(", files as of " + backup.FormatTime(one.CopiedTo)).text
 		}
 		files := words.Thousands(one.Files)
