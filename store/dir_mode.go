@@ -39,19 +39,32 @@ func (w *way) permissions() ([]permission, error) {
 	return all, nil
 }
 
-// permissionsOf returns those of the object at the end of the way.
+// permissionsOf returns those that a copy of the object at the end of the way may have. The top folder and those above
+// it are not copied, so the target has its own ACLs for them.
 func (w *way) permissionsOf(o opened) (permissions, error) {
 	folders, err := w.permissions()
-	switch {
-	case err != nil:
+	if err != nil {
 		return permissions{}, err
+	}
+	_, top := w.top()
+	inherited, err := ReadTopACL(w.folders[top].File)
+	if err != nil {
+		return permissions{}, err
+	}
+	for i := top + 1; i < len(folders); i++ {
+		folders[i], _, err = inherited.permissionOf(w.folders[i].File)
+		if err != nil {
+			return permissions{}, err
+		}
+	}
+	switch {
 	case o.Entry.Mode.IsDir():
 		last := len(folders) - 1
 		return permissions{folders[:last], folders[last]}, nil
 	case o.Entry.IsLink(): // it has no permissions
 		return permissions{folders, privateFile}, nil
 	}
-	own, err := permissionOfFile(o.file)
+	own, _, err := inherited.permissionOf(o.file)
 	return permissions{folders, own}, err
 }
 

@@ -48,19 +48,24 @@ func OpenTopFolder(path string) (*os.File, error) {
 // HasDefaultACL reports whether new files in an open folder get an ACL.
 func HasDefaultACL(folder *os.File) bool { return attribute(folder, defaultACLAttribute) != nil }
 
-// owner returns the owner for the key of a way. Its top folder is the named folder above it, or else
-// the root. If that is missing, it is the nearest one above it.
-func (w *way) owner() (owner, error) {
-	if strings.HasPrefix(w.key, Folder) {
-		return ownOwner, nil
-	}
-	named := ""
+// top returns the key of the top folder of a way, and its index in the open folders. It is the named folder above the key,
+// or else the root. If that is missing, the index is that of the nearest one above it.
+func (w *way) top() (named string, index int) {
 	for _, other := range w.named {
 		if strings.HasPrefix(w.key, other) && len(other) > len(named) {
 			named = other
 		}
 	}
-	top := w.folders[min(strings.Count(named, "/"), len(w.folders)-1)]
+	return named, min(strings.Count(named, "/"), len(w.folders)-1)
+}
+
+// owner returns the owner for the key of a way.
+func (w *way) owner() (owner, error) {
+	if strings.HasPrefix(w.key, Folder) {
+		return ownOwner, nil
+	}
+	named, index := w.top()
+	top := w.folders[index]
 	s, err := statusOf(top.File)
 	if err != nil {
 		return ownOwner, err

@@ -59,5 +59,7 @@ func omissions(o appfolder.Omissions, owner string) (findings []Finding) {
 	warn(o.Special, "special file", "a copy leaves them out", "create them at each site, if the application needs them")
 	warn(o.OtherOwners, "file", "they do not belong to "+owner+", but their copies get the owner of the top folder",
 		"give them to "+owner+", unless their owner does not matter")
+	warn(o.OtherACLs, "file", "their ACLs are not copied, so some users lose their access to the copies",
+		"use recovery points with places, unless only "+owner+" needs them")
 	return findings
 }

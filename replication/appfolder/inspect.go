@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
 )
@@ -40,14 +42,17 @@ type State struct {
 	GivesAway bool   `json:"gives_away,omitempty"` // see store.CanGiveAway
 	// Withheld is a copy that still belongs to the node, although the top folder is Foreign; empty if there is none.
 	Withheld string `json:"withheld,omitempty"`
+	// OwnACL is an entry whose users would lose their access, because no copy gets its ACL; empty if there is none.
+	OwnACL string `json:"own_acl,omitzero"`
 	// Refused is the link in Path that Pharos does not follow; nil if there is none. Nothing else is known then.
 	Refused *safepath.LinkError `json:"refused,omitempty"`
 }
 
-// Omissions are the entries of a folder that a copy leaves out, or gives another owner.
+// Omissions are the entries of a folder that a copy leaves out, or gives another owner or ACL.
 type Omissions struct {
 	Special     Sample // devices, sockets and pipes
 	OtherOwners Sample // than that of the top folder
+	OtherACLs   Sample // than the default ACL of the top folder
 }
 
 // Sample is a number of entries, with the paths of the first ones.
@@ -69,8 +74,10 @@ type inspection struct {
 	State
 	Omissions
 	top     *os.File
-	owner   int // of the top folder
-	left    int // number of entries that may still be read
+	acl     store.TopACL
+	shared  bool // the top folder has a group for all writers
+	owner   int  // of the top folder
+	left    int  // number of entries that may still be read
 	queue   []string
 	entries int          // files and folders that were found
 	owned   map[int]int  // the same by owner
@@ -104,7 +111,11 @@ func Inspect(ctx context.Context, f Folder, most int) (State, Omissions, error) 
 	if nearest.Name() != filepath.Clean(f.Path) { // it is missing
 		in.queue = nil
 	}
-	in.top = nearest
+	in.top, in.shared = nearest, in.Group != ""
+	in.acl, err = store.ReadTopACL(nearest)
+	if err != nil {
+		return State{}, Omissions{}, err
+	}
 	for ; len(in.queue) > 0 && in.left > 0 && ctx.Err() == nil; in.queue = in.queue[1:] {
 		in.read(ctx, in.queue[0])
 	}
@@ -154,7 +165,7 @@ func (in *inspection) read(ctx context.Context, folder string) {
 		entries, err = f.Readdir(min(in.left, 1024))
 		in.left -= len(entries)
 		for _, e := range entries {
-			in.note(filepath.Join(folder, e.Name()), e)
+			in.note(f, filepath.Join(folder, e.Name()), e)
 		}
 	}
 }
@@ -177,7 +188,7 @@ func (in *inspection) open(folder string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), folder), nil
 }
 
-func (in *inspection) note(path string, e fs.FileInfo) {
+func (in *inspection) note(parent *os.File, path string, e fs.FileInfo) {
 	switch {
 	case path+"/" == store.Folder || path == "lost+found":
 		return
@@ -189,6 +200,7 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 		in.Special.add(path)
 		return
 	}
+	in.noteACL(parent, path)
 	owner := ownerOf(e)
 	if owner != in.owner {
 		in.OtherOwners.add(path)
@@ -208,6 +220,26 @@ func (in *inspection) note(path string, e fs.FileInfo) {
 	fileOfRoot := owner == 0 && !e.IsDir()
 	if owner == os.Geteuid() && !fileOfRoot {
 		in.Withheld = path
+	}
+}
+
+// noteACL notes an entry of an open folder if its copy would lose rights with its ACL.
+func (in *inspection) noteACL(parent *os.File, path string) {
+	fd, err := unix.Openat(int(parent.Fd()), filepath.Base(path), unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return
+	}
+	f := os.NewFile(uintptr(fd), path)
+	defer func() { _ = f.Close() }()
+	loss, err := in.acl.Loss(f)
+	if err != nil || !loss.Rights {
+		return
+	}
+	in.OtherACLs.add(path)
+	// Otherwise the application owns the copies, and needs no ACL.
+	neededByUsers := in.shared || loss.Windows
+	if neededByUsers && in.OwnACL == "" {
+		in.OwnACL = path
 	}
 }
 

@@ -19,9 +19,9 @@ func (all States) application(dataset string) string {
 	return ""
 }
 
-// withUsers returns a folder of a dataset that has the entries of several users.
-func (all States) withUsers(dataset string) (_ State, found bool) {
-	if i := slices.IndexFunc(all, func(s State) bool { return s.Dataset == dataset && len(s.Users) > 0 }); i >= 0 {
+// find returns the first folder of a dataset that matches.
+func (all States) find(dataset string, matches func(State) bool) (_ State, found bool) {
+	if i := slices.IndexFunc(all, func(s State) bool { return s.Dataset == dataset && matches(s) }); i >= 0 {
 		return all[i], true
 	}
 	return State{}, false
@@ -35,10 +35,14 @@ func (all States) shareGroup(s State) bool {
 // Obstacle returns the reason why the application could not use the copies in a folder, if there is any.
 func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 	chown := func(user string) string { return fmt.Sprintf("run chown -R %s: %s on %s", user, s.Path, s.Node) }
-	mixed, severalUsers := all.withUsers(s.Dataset)
+	mixed, severalUsers := all.find(s.Dataset, func(o State) bool { return len(o.Users) > 0 })
+	restricted, ownACLs := all.find(s.Dataset, func(o State) bool { return o.OwnACL != "" })
 	switch application := all.application(s.Dataset); {
 	case s.Refused != nil:
 		return words.NewObstacle(s.Node+" has "+s.Refused.Cause(), s.Refused.Remedy()), true
+	case ownACLs:
+		cause := fmt.Sprintf("%s on %s has files whose ACLs are not copied, such as %q, so users would lose their access", restricted.Path, restricted.Node, restricted.OwnACL)
+		return words.NewObstacle(cause, "use recovery points with places, or give all files the group and the default ACL of the top folder"), true
 	case severalUsers: // chown would give one of them the files of the others
 		cause := fmt.Sprintf("%s on %s has files of several users, such as %s, but all their copies get one owner", mixed.Path, mixed.Node, words.And(mixed.Users))
 		return words.NewObstacle(cause, "make the folder of each user a dataset of its own, or let one user write all files"), true

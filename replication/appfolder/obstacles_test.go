@@ -1,6 +1,8 @@
 package appfolder
 
 import (
+	"errors"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/safeguard/safepath"
+	"github.com/scloudstack/pharos/store/storetest"
 )
 
 func TestObstacles(t *testing.T) {
@@ -82,5 +85,34 @@ func TestObstaclesAtTheSource(t *testing.T) {
 	}
 	if found := all.Obstacles("images", "remote", "city-b"); len(found) > 0 {
 		t.Errorf("found %v, expected none: the owners at the source and links at other sites do not matter", found)
+	}
+}
+
+func TestACLsThatCopiesLose(t *testing.T) {
+	tier.System(t)
+	const shared = "default u::7 u:61:7 g::7 m::7 o::0"
+	for _, tc := range []struct {
+		name, top, file string // ACLs
+		want            bool
+	}{
+		{"inherited", shared, "", false},
+		{"closed by its mode", shared, "u::6 u:61:7 g::7 m::4 o::0", false},
+		{"closed to the group", shared, "u::6 u:61:6 g::0 m::6 o::0", true},
+		{"one more user", shared, "u::6 u:61:6 u:62:6 g::6 m::6 o::0", true},
+		{"Samba", "", "windows", true},
+		{"a reader for backups, in a folder of one user", "", "u::6 u:62:4 g::4 m::4 o::0", false},
+	} {
+		dir := t.TempDir()
+		storetest.SetACL(t, dir, tc.top)
+		if err := errors.Join(os.Chmod(dir, 0o770), os.Chown(dir, 0, 50), os.WriteFile(dir+"/f", nil, 0o660), os.Chown(dir+"/f", 0, 50)); err != nil {
+			t.Fatal(err)
+		}
+		storetest.SetACL(t, dir+"/f", tc.file)
+		source, _, err := Inspect(t.Context(), Folder{"share", "city-a", dir}, inspectedEntries)
+		target := State{Folder: Folder{"share", "city-b", dir}, Owner: "root", Group: source.Group}
+		found := States{source, target}.Obstacles("share", "city-a", "city-b")
+		if got := len(found) > 0; got != tc.want || err != nil {
+			t.Errorf("%s: found %v (%v), expected an obstacle: %t", tc.name, found, err, tc.want)
+		}
 	}
 }
