@@ -275,6 +275,8 @@ type note struct {
 	Owners []string `json:"owners,omitempty"`
 	// Names has all users and groups of the files. It is nil for databases and machines, and from earlier releases.
 	Names *Accounts `json:"names,omitzero"`
+	// Privileged has some names of the files' extended attributes that need privileges. It includes WindowsACL if any has that.
+	Privileged []string `json:"privileged_attributes,omitzero"`
 	// Holes is the part of the size of large files that used no space at the source.
 	Holes int64 `json:"hole_bytes,omitempty"`
 	// Inexact is the reason why a base backup may not have all tables exactly; empty if it does.
@@ -438,7 +440,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 		p.Overlap, p.Excluded = overlap, from.Excluded
 		p.CopiedTo, p.LagUnknown = from.CopiedTo, from.LagUnknown
 		p.Owners, p.Holes = files.needs.result()
-		p.Names = files.needs.names()
+		p.Names, p.Privileged = files.needs.names(), slices.Sorted(slices.Values(files.needs.privileged))
 		if files.machine != nil {
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()
 		}

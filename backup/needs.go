@@ -3,6 +3,7 @@ package backup
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -13,6 +14,8 @@ type needs struct {
 	mu     sync.Mutex
 	owners [][2]int
 	holes  int64
+	// privileged has the first names of the attributes that only root can set.
+	privileged []string
 
 	users, groups map[int]bool // of all files and ACLs
 }
@@ -30,6 +33,26 @@ func (n *needs) add(h handle, f file) {
 		n.owners = append(n.owners, owner)
 	}
 	n.addAccounts(f.attributes)
+	for _, x := range f.extended {
+		n.addAttribute(string(x.Name))
+	}
+}
+
+// The names of extended attributes.
+const (
+	WindowsACL       = "security.NTACL" // Samba keeps the ACL of a file there, by default
+	FileCapabilities = "security.capability"
+)
+
+// addAttribute notes an attribute that needs CAP_SYS_ADMIN or CAP_SETFCAP. It leaves out labels such as that of SELinux,
+// which the system sets itself. The caller holds mu.
+func (n *needs) addAttribute(name string) {
+	const most = 4
+	hasRoom := len(n.privileged) < most
+	privileged := name == FileCapabilities || strings.HasPrefix(name, "trusted.")
+	if (name == WindowsACL || privileged && hasRoom) && !slices.Contains(n.privileged, name) {
+		n.privileged = append(n.privileged, name)
+	}
 }
 
 // addAccounts notes the users and groups of a file. The caller holds mu.

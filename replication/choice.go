@@ -59,6 +59,8 @@ type Choice struct {
 	ServerNeeds string `json:"server_needs,omitempty"`
 	// TableKeys is that of backup.Point.
 	TableKeys string `json:"table_keys,omitzero"`
+	// Privileged is that of backup.Point, with spaces between the names.
+	Privileged string `json:"privileged_attributes,omitzero"`
 
 	unverified bool // the state in the store does not cover the log
 }
@@ -379,7 +381,7 @@ func (s pointCopy) choice(p backup.Point) Choice {
 		Dataset: s.dataset, Store: s.store, Point: p.Time, Serial: p.Serial, Until: p.Time, Key: s.key, AsOf: s.asOf,
 		Size: p.Size, Holes: p.Holes, Version: p.Version, Dump: strings.HasPrefix(p.Method, dblog.DumpMethod), Owners: strings.Join(p.Owners, " "),
 		Single: p.Single, ServerNeeds: p.ServerNeeds, TableKeys: p.TableKeys, CopiedTo: p.CopiedTo,
-		Names: p.Names.Of(p.Owners), Excluded: s.settings.exclusionOf(p),
+		Names: p.Names.Of(p.Owners), Excluded: s.settings.exclusionOf(p), Privileged: strings.Join(p.Privileged, " "),
 	}
 }
 

@@ -39,6 +39,8 @@ type Destination struct {
 	// Chown reports that the node can give files to any owner. Otherwise, it can only to Owners, such as "33:33".
 	Chown  bool     `json:"chown,omitempty"`
 	Owners []string `json:"owners,omitempty"`
+	// SetsCapabilities reports that the node can give files their capabilities.
+	SetsCapabilities bool `json:"sets_capabilities,omitzero"`
 	// Mapped has the owners of the last state that the node has tried.
 	Mapped MappedOwners `json:"mapped,omitzero"`
 	// Server is nil unless the dataset is a database.
@@ -72,7 +74,7 @@ func (t Destination) owners(c Choice) MappedOwners {
 
 // InspectDestination returns the facts about a path on this host. The path and the folders above it may be missing.
 func (d Dataset) InspectDestination(path string) Destination {
-	t := Destination{Inspected: path, Chown: hasCapability(unix.CAP_CHOWN)}
+	t := Destination{Inspected: path, Chown: hasCapability(unix.CAP_CHOWN), SetsCapabilities: hasCapability(unix.CAP_SETFCAP)}
 	t.inspectFolder(filepath.Dir(path))
 	groups, _ := os.Getgroups() // without them, the own group remains
 	for _, group := range words.Unique(append([]int{os.Getegid()}, groups[:min(len(groups), 32)]...)) {
@@ -185,6 +187,10 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	others := slices.DeleteFunc(strings.Fields(t.owners(c).To), func(owner string) bool { return t.Chown || slices.Contains(t.Owners, owner) })
 	add(len(others) > 0, true, "the recovery point has files of "+words.Some(others)+" (user:group), but the node would restore them as its own",
 		"run the node as their owner, or give it CAP_CHOWN, CAP_FOWNER and CAP_DAC_OVERRIDE")
+	// Not vital: in an emergency, the files matter more.
+	add(slices.Contains(strings.Fields(c.Privileged), backup.WindowsACL), false,
+		"the node can't restore the Windows ACLs in "+backup.WindowsACL+", so Samba would allow some access that they deny",
+		"restore with 'pharos restore "+c.Dataset+" --to DIR' as root, or let Samba keep them in user.NTACL")
 	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
 	if t.Server != nil {
 		// Not vital: the restore itself needs only the file, not the options.
@@ -243,6 +249,9 @@ func (t Destination) Warnings(c Choice) (all []string) {
 		cause := fmt.Sprintf("the restored files belong to %s (user:group), but %s to the user %d, who may not be able to use them", owners.To, t.Inspected, t.User)
 		all = append(all, fmt.Sprintf("%s: if the application runs as that user, run chown -hR %d %s afterwards", cause, t.User, t.Inspected))
 	}
+	if missing := t.missingAttributes(c); len(missing) > 0 {
+		all = append(all, "the node can't restore the extended attributes "+words.OneLine(words.Some(missing))+": set them again after the run, or restore with --to as root")
+	}
 	if t.Bound != "" {
 		all = append(all, "the mounts "+t.Bound+" go on showing the former data: mount them again after the run")
 	}
@@ -253,6 +262,13 @@ func (t Destination) Warnings(c Choice) (all []string) {
 		all = append(all, "the links "+words.Some(t.Server.Linked)+" become folders, so their data moves to the volume of "+t.Inspected)
 	}
 	return append(all, t.tableKeyWarnings(c)...)
+}
+
+// missingAttributes returns extended attributes of a state that the node can't set. Windows ACLs are an obstacle instead.
+func (t Destination) missingAttributes(c Choice) []string {
+	return slices.DeleteFunc(strings.Fields(c.Privileged), func(name string) bool {
+		return name == backup.WindowsACL || name == backup.FileCapabilities && t.SetsCapabilities
+	})
 }
 
 // space returns the bytes without which a restore fails, and those that it probably needs.

@@ -10,7 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store/exclude"
 )
@@ -90,5 +93,29 @@ func TestExclusionIsThatOfTheRecoveryPoint(t *testing.T) {
 		if got := d.exclusionOf(backup.Point{}); got != (Exclusion{now, now != ""}) {
 			t.Errorf("without a record: found %+v, expected to assume %q", got, now)
 		}
+	}
+}
+
+func TestAttributesThatNodesCannotSet(t *testing.T) {
+	tier.System(t)
+	r, _ := newPointRig(t)
+	for _, name := range []string{"security.NTACL", "trusted.x", "user.NTACL"} {
+		if err := unix.Setxattr(filepath.Join(r.dataset.Source.Dir, "image"), name, []byte("x"), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.do(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	choices, err := Choose(t.Context(), []Dataset{r.dataset}, time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := r.dataset.InspectDestination(filepath.Join(t.TempDir(), "share"))
+	if found := at.Obstacles(choices[0]); len(found) != 1 || !strings.Contains(found[0].Cause(), "security.NTACL") {
+		t.Errorf("found the obstacles %v, expected the Windows ACLs", found)
+	}
+	if found := strings.Join(at.Warnings(choices[0]), "\n"); !strings.Contains(found, "trusted.x") || strings.Contains(found, "NTACL") {
+		t.Errorf("found the warnings %q, expected only trusted.x", found)
 	}
 }
