@@ -8,7 +8,7 @@
 // The data is prepared in PATH.restore-RUN. The installation runs the program stop, renames PATH to PATH.before-RUN and
 // the prepared data to PATH, and runs the program start. A journal in the node's data folder lets it continue after a
 // crash. Only a current task can move data away from PATH; the rest of an installation needs none. For files, both
-// names end with a random secret.
+// names end with a random secret. The places of a run take these three steps together (together.go).
 //
 // A machine gets empty volumes above an export of its recovery point. The installation defines it, and keeps the present
 // machine as NAME.before-RUN. An export has a record of its own and needs no task: it serves until the disks are copied.

@@ -16,12 +16,20 @@ import (
 // programTimeout limits the time without progress of stop and start. A database may need minutes for its last checkpoint.
 const programTimeout = 10 * time.Minute
 
-// install replaces the data at the path by the prepared data.
+// install replaces the data at the path by the prepared data. It returns nil if the task ends before the first rename.
 func (p *place) install(ctx context.Context, at replication.RestorePlace) error {
 	if err := p.enter(Installing); err != nil {
 		return err
 	}
-	if err := p.swap(ctx, at); err != nil {
+	if err := p.stop(ctx, at); err != nil {
+		return err
+	}
+	p.locked(func() { p.stopped = true })
+	defer p.locked(func() { p.stopped = false })
+	if current, err := p.awaitStops(ctx); !current || err != nil {
+		return err
+	}
+	if err := p.swap(); err != nil {
 		return err
 	}
 	return p.finish(ctx, at, true)
@@ -36,11 +44,12 @@ func (p *place) resume(ctx context.Context, at replication.RestorePlace, start b
 	if err = errors.Join(err, waitingErr); err != nil {
 		return err
 	}
-	// Former counts too: a crash after the first rename may have kept Vacated from being stored.
-	swapBegun := j.Vacated || j.Former != ""
 	switch {
-	case waiting && !occupied && swapBegun:
-		if err := p.swap(ctx, at); err != nil {
+	case waiting && !occupied && j.swapBegun():
+		if err := p.stop(ctx, at); err != nil {
+			return err
+		}
+		if err := p.swap(); err != nil {
 			return err
 		}
 	case !waiting && occupied && j.Vacated:
@@ -50,16 +59,20 @@ func (p *place) resume(ctx context.Context, at replication.RestorePlace, start b
 	return p.finish(ctx, at, start)
 }
 
-// swap stops the user of the path, and puts the prepared data there. It also stops it in each further attempt, because
-// the host may have started it again.
-func (p *place) swap(ctx context.Context, at replication.RestorePlace) error {
+// stop stops the user of the path. Each attempt does that, because the host may have started it again.
+func (p *place) stop(ctx context.Context, at replication.RestorePlace) error {
 	if now := p.r.inspect(replication.Dataset{}, p.journal.Path); now.Mounts != "" { // since the step check
 		return errors.New(now.MountObstacle().String())
 	}
 	if err := p.execute(ctx, "stop", at.Stop); err != nil {
 		return err
 	}
-	if err := p.checkStopped(); err != nil {
+	return p.checkStopped()
+}
+
+// swap puts the prepared data at the path.
+func (p *place) swap() error {
+	if err := p.checkStopped(); err != nil { // again: the wait for other places can be long
 		return err
 	}
 	if err := p.vacate(); err != nil {
@@ -139,6 +152,9 @@ func (p *place) finish(ctx context.Context, at replication.RestorePlace, start b
 		j := p.journal
 		j.Placed = true
 		if err := p.save(j); err != nil {
+			return err
+		}
+		if err := p.awaitSwaps(ctx); err != nil {
 			return err
 		}
 		if err := p.execute(ctx, "start", at.Start); err != nil {

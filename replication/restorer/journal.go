@@ -50,6 +50,10 @@ type journal struct {
 // prepared returns the path of the prepared data.
 func (j journal) prepared() string { return j.Path + preparedInfix + j.Run + j.Secret }
 
+// swapBegun reports whether the former data may have left the path. Former counts too: a crash after the first rename may
+// have kept Vacated from being stored.
+func (j journal) swapBegun() bool { return j.Vacated || j.Former != "" }
+
 // newSecret returns a journal.Secret. A web server may serve the folder above a place, without the
 // rules that it has for the place. Its clients could guess the name of a run.
 func newSecret() string { return "." + strings.ToLower(rand.Text()[:16]) }

@@ -55,6 +55,7 @@ type place struct {
 	cancel    context.CancelFunc // ends the preparation; nil like progress
 	turn      *turn              // nil unless it restores, or waits for that
 	failure   failure
+	stopped   bool   // the program stop has succeeded in the current attempt to install
 	inspected string // the target that facts describes
 	facts     facts
 	trials    []Trial
@@ -92,12 +93,14 @@ func (p *place) update() {
 	if !same || stepChanged || p.want.known != before.known {
 		signal(p.wake)
 	}
+	p.r.moved.Broadcast()
 }
 
 func (p *place) locked(f func()) {
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
 	f()
+	p.r.moved.Broadcast()
 }
 
 func (p *place) desired() desired {
@@ -108,7 +111,6 @@ func (p *place) desired() desired {
 
 // work reconciles the place with its desired state until ctx ends.
 func (p *place) work(ctx context.Context) {
-	p.load()
 	for {
 		err := p.reconcile(ctx)
 		if ctx.Err() != nil || !supervise.SleepOrWake(ctx, cmp.Or(p.noteResult(err), supervise.Forever), p.wake) {

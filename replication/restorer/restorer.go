@@ -29,6 +29,7 @@ type Restorer struct {
 	added   chan struct{} // a place has no goroutines yet
 
 	mu     sync.Mutex // also guards the shared fields of the places
+	moved  sync.Cond  // with mu: a task or the state of a place may have changed
 	cfg    replication.Config
 	tasks  []Task
 	fenced map[string]bool   // see SetFenced
@@ -43,6 +44,7 @@ func New(cfg replication.Config, changed func(), log *slog.Logger) *Restorer {
 		system: realSystem(), folder: filepath.Join(cfg.Folder, "restores"), log: log, changed: changed,
 		started: time.Now(), sockets: cfg.Exports(), added: make(chan struct{}, 1), places: map[string]*place{}, fenced: map[string]bool{},
 	}
+	r.moved.L = &r.mu
 	r.Reconfigure(cfg)
 	return r
 }
@@ -136,16 +138,18 @@ func (r *Restorer) Run(ctx context.Context) error {
 		r.mu.Lock()
 		places := slices.Collect(maps.Values(r.places))
 		r.mu.Unlock()
+		places = slices.DeleteFunc(places, func(p *place) bool { return running[p] })
+		for _, p := range places { // first: a place that resumes needs the journals of the others
+			p.load()
+		}
 		for _, p := range places {
-			if !running[p] {
-				running[p] = true
-				inspectHost()
-				all.Go(ctx, func() { p.work(ctx) })
-				all.Go(ctx, func() { p.inspect(ctx) })
-				all.Go(ctx, func() { p.answerTrials(ctx) })
-				all.Go(ctx, func() { p.measureFormer(ctx) })
-				all.Go(ctx, func() { p.serveExports(ctx) })
-			}
+			running[p] = true
+			inspectHost()
+			all.Go(ctx, func() { p.work(ctx) })
+			all.Go(ctx, func() { p.inspect(ctx) })
+			all.Go(ctx, func() { p.answerTrials(ctx) })
+			all.Go(ctx, func() { p.measureFormer(ctx) })
+			all.Go(ctx, func() { p.serveExports(ctx) })
 		}
 		if !supervise.SleepOrWake(ctx, supervise.Forever, r.added) {
 			return nil

@@ -27,9 +27,8 @@ func TestStopThatStopsNothing(t *testing.T) {
 		p := &place{r: New(replication.Config{Folder: t.TempDir()}, func() {}, slog.New(slog.DiscardHandler))}
 		p.journal = journal{Run: "a", Path: filepath.Join(dir, "data")}
 		process := startServer(t, dir, "chmod 755 ..; mkdir data data.restore-a; "+server.script, server.ready)
-		at := replication.RestorePlace{Stop: []string{"/bin/true"}}
 
-		err := p.swap(t.Context(), at)
+		err := p.swap()
 		want := fmt.Sprintf("a server still runs in %s (process %d)", p.journal.Path, process.Process.Pid)
 		if err == nil || !strings.Contains(err.Error(), want) || formerPaths(p.journal.Path) != nil {
 			t.Errorf("found %v and the former data %q, expected that %s", err, formerPaths(p.journal.Path), want)
@@ -38,7 +37,7 @@ func TestStopThatStopsNothing(t *testing.T) {
 		_ = process.Process.Kill()
 		_ = process.Wait()
 		expectInactiveUnit(t, p, "")
-		if err := p.swap(t.Context(), at); err != nil {
+		if err := p.swap(); err != nil {
 			t.Errorf("after a crash: %v", err)
 		}
 	}

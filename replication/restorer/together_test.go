@@ -1,0 +1,77 @@
+package restorer
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/scloudstack/pharos/replication"
+)
+
+// withAccounts adds a second place of the same service, and returns the tasks of both.
+func (r *rig) withAccounts() []Task {
+	at := replication.RestorePlace{Node: "r1", Site: "remote", Path: filepath.Join(r.dir, "accounts"), Stop: []string{"halt"}, Start: []string{"start"}}
+	r.cfg.Datasets = append(r.cfg.Datasets, replication.Dataset{Name: "accounts", Points: &replication.Points{Places: []replication.RestorePlace{at}}})
+	r.write("accounts", "old")
+	second := task("a", true)
+	second.Dataset = "accounts"
+	return []Task{task("a", true), second}
+}
+
+func TestPlacesOfARunAreReplacedTogether(t *testing.T) {
+	withRig(t, func(r *rig) {
+		rename := "rename " + r.dir + "/accounts " + r.dir + "/accounts.before-a"
+		tasks := r.withAccounts()
+		r.failing.Store("halt", true)
+		r.failing.Store(rename, true)
+		r.start()
+		r.set(tasks...)
+		if strings.Contains(r.data(), "before") {
+			r.t.Errorf("data is replaced before all places are stopped: %q", r.events)
+		}
+		r.failing.Store("halt", false)
+		r.pass(time.Minute)
+		if slices.Contains(r.events, "start") {
+			r.t.Errorf("a place is started before all are replaced: %q", r.events)
+		}
+		r.failing.Store(rename, false)
+		r.pass(time.Minute)
+		r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
+	})
+}
+
+func TestRunEndsWhileAPlaceWaits(t *testing.T) {
+	withRig(t, func(r *rig) {
+		tasks := r.withAccounts()
+		r.failing.Store("halt", true)
+		r.start()
+		r.set(tasks...)
+		r.set()
+		r.expect("", "accounts=old data=old")
+		if !r.running {
+			r.t.Errorf("the service is stopped: %q", r.events)
+		}
+	})
+}
+
+func TestCrashAtEachPointOfTwoPlaces(t *testing.T) {
+	t.Parallel()
+	for n, crashed := 0, true; crashed && !t.Failed(); n++ {
+		withRig(t, func(r *rig) {
+			tasks := r.withAccounts()
+			r.left = n
+			r.start()
+			r.set(tasks...)
+			r.stop()
+			crashed, r.left = r.left < 0, -1
+			r.start()
+			r.set(tasks...)
+			r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
+			if !r.running {
+				r.t.Errorf("the service is stopped: %q", r.events)
+			}
+		})
+	}
+}
