@@ -146,6 +146,7 @@ var testsMayImport = map[string][]string{
 	"replication":           {"store/storetest"},
 	"replication/objects":   {"store/storetest"},
 	"internal/doctor":       {"store/storetest"},
+	"replication/appfolder": {"store/storetest"},
 	"cmd/pharos":            {"integration/lab/host", "integration/situations"},
 	"internal/web":          {"integration/situations"},
 	"integration":           {"policy", "zones", "dnsserver"},
