@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -24,6 +25,7 @@ type mariaSettings []string
 // carriedVariables change the meaning of files, names or statements. Each has its default, as SELECT returns it.
 var carriedVariables = [][2]string{
 	{caseOfNames, "0"},
+	{ariaBlockSize, "8192"},
 	{"old_mode", "UTF8_IS_UTF8MB3"}, // the meaning of CHARSET utf8
 	// Tables that a statement creates.
 	{"default_storage_engine", "InnoDB"},
@@ -44,7 +46,11 @@ var carriedVariables = [][2]string{
 	{"default_regex_flags", ""},
 }
 
-const caseOfNames, loadPlugin = "lower_case_table_names", "plugin_load_add"
+const (
+	caseOfNames   = "lower_case_table_names"
+	ariaBlockSize = "aria_block_size" // a server does not start on system tables with another size
+	loadPlugin    = "plugin_load_add"
+)
 
 // settingForm matches a line that names no path.
 var settingForm = regexp.MustCompile(`^(\w+=[\w,]*|` + loadPlugin + `=\w+\.so|innodb_ft_server_stopword_table=\w+/\w+)$`)
@@ -83,7 +89,9 @@ func (s mariaSettings) options() []string {
 }
 
 // installOptions returns arguments for mariadb-install-db. The other settings don't concern the tables that it creates.
-func (s mariaSettings) installOptions() []string { return s.named(caseOfNames).options() }
+func (s mariaSettings) installOptions() []string {
+	return slices.Concat(s.named(caseOfNames), s.named(ariaBlockSize)).options()
+}
 
 // lackedByHost returns warnings if the server of this host has other settings than the source of the restored data.
 // defaults is the output of mariadbd --print-defaults, which counts only if it names that data directory.
@@ -103,6 +111,8 @@ func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
 		case name == "ft_stopword_file" && own != "" && own != usual: // the settings never name a file: see mariaHost
 		case name == caseOfNames:
 			warnings = append(warnings, "the server of this host lacks "+source+", so applications may not find their tables: add it to its configuration")
+		case name == ariaBlockSize:
+			warnings = append(warnings, "the server of this host lacks "+source+", so it can't start on the restored data: add it to its configuration")
 		default:
 			others = append(others, source)
 		}
@@ -114,7 +124,8 @@ func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
 	return warnings
 }
 
-// hostValue returns the value that the options of a host give to a variable with a default. A switch is 0 or 1.
+// hostValue returns the value that the options of a host give to a variable with a default. A switch is 0 or 1,
+// and a size is in bytes.
 func hostValue(host map[string]string, name, usual string) string {
 	value, set := host[name]
 	_, skipped := host["skip_"+name]
@@ -128,6 +139,9 @@ func hostValue(host map[string]string, name, usual string) string {
 		return "1"
 	case isSwitch && slices.Contains([]string{"off", "false"}, strings.ToLower(value)):
 		return "0"
+	}
+	if kibibytes, err := strconv.Atoi(strings.TrimRight(value, "kK")); err == nil && strings.ContainsAny(value, "kK") {
+		return strconv.Itoa(kibibytes << 10)
 	}
 	return value
 }

@@ -59,6 +59,21 @@ func TestSettingsThatOnlyTheTargetHas(t *testing.T) {
 	}
 }
 
+func TestBlockSizeThatDiffersOnTheHost(t *testing.T) {
+	dir, source := must(filepath.EvalSymlinks(t.TempDir())), parseMariaSettings("aria_block_size=16384")
+	for options, want := range map[string]string{
+		"--aria-block-size=16384": "",
+		"--aria-block-size=16K":   "",
+		"--aria-block-size=4k":    "lacks aria_block_size=16384, so it can't start",
+		"":                        "lacks aria_block_size=16384, so it can't start",
+	} {
+		got := strings.Join(source.lackedByHost("started with:\n--datadir="+dir+" "+options+" \n", dir), "\n")
+		if !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%q: found %q, expected %q", options, got, want)
+		}
+	}
+}
+
 func TestNumbersThatDifferOnTheHost(t *testing.T) {
 	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"ft_min_word_len=2"}
 	for options, want := range map[string]string{

@@ -82,6 +82,35 @@ func TestMariaDBSettingsOfSource(t *testing.T) {
 	}
 }
 
+// TestMariaDBBlockSizeOfAria restores to a server that starts only on system tables with its block size.
+// The base backup is a dump, because mariadb-backup can't read such a server.
+func TestMariaDBBlockSizeOfAria(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	t.Parallel()
+	const size = "--aria-block-size=16K"
+	m, target, b := createMariaDB(t, size), newMariaDB(t, size), newBackup(t)
+	b.stream(m, true)
+	point := b.base()
+	p := newPreparation(t, db.MariaDB, m.dsn("pharos_backup:change-me"), target.server)
+	m.sql("CREATE TABLE stock.notes ENGINE Aria AS SELECT 'kept'")
+	b.wait()
+	c := p.choose(m.moment())
+	p.stop()
+	restored, _ := b.restoreDirectory(point)
+	if got := restored.sql("SELECT @@aria_block_size, notes.* FROM stock.notes"); got != "16384\tkept" {
+		t.Errorf("found %q, expected the block size and the row", got)
+	}
+	target.kill()
+	if err := os.RemoveAll(target.dir + "/data"); err != nil {
+		t.Fatal(err)
+	}
+	p.install(c)
+	target.start()
+	if got := target.sql("SELECT * FROM stock.notes"); got != "kept" {
+		t.Errorf("found %q at the place, expected the row", got)
+	}
+}
+
 // TestMariaDBSettingsChange loads a plugin after the base backup. The log then needs a new base backup.
 func TestMariaDBSettingsChange(t *testing.T) {
 	tier.System(t)

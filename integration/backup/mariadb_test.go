@@ -29,20 +29,25 @@ type mariadb struct {
 var mariadbs atomic.Int64
 
 // newMariaDB starts a server without databases.
-func newMariaDB(t *testing.T) *mariadb {
+func newMariaDB(t *testing.T, options ...string) *mariadb {
 	t.Helper()
-	m := &mariadb{server: newServer(t, "mysql"), id: int(mariadbs.Add(1))}
+	m := &mariadb{server: newServer(t, "mysql"), id: int(mariadbs.Add(1)), options: options}
 	m.client = []string{"mariadb", "--no-defaults", "-S", m.dir + "/sock", "-u", "root", "-NBe"}
-	m.create("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir="+m.dir, "--datadir=")
+	usual := []string{"--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db", "--tmpdir=" + m.dir}
+	if len(options) == 0 {
+		m.create("mariadb-install-db", append(usual, "--datadir=")...)
+	} else { // the shared template has the defaults
+		m.run("mariadb-install-db", slices.Concat(usual, options, []string{"--datadir=" + m.dir + "/data"})...)
+	}
 	m.start()
 	m.sql("DELETE FROM mysql.global_priv WHERE host NOT IN ('localhost', '%'); DELETE FROM mysql.proxies_priv WHERE host <> 'localhost'; FLUSH PRIVILEGES")
 	return m
 }
 
 // createMariaDB starts a new server with an empty table and the documented account for backups.
-func createMariaDB(t *testing.T) *mariadb {
+func createMariaDB(t *testing.T, options ...string) *mariadb {
 	t.Helper()
-	m := newMariaDB(t)
+	m := newMariaDB(t, options...)
 	m.sql(documented(t, "recovery.md", "grants of mariadb") + "CREATE DATABASE stock; CREATE TABLE stock.t (n INT AUTO_INCREMENT PRIMARY KEY, v INT, at TIMESTAMP DEFAULT CURRENT_TIMESTAMP)")
 	return m
 }
