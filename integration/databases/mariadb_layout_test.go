@@ -180,3 +180,35 @@ func TestMariaDBRebuildWithLogElsewhere(t *testing.T) {
 		t.Errorf("found the position %s, expected %s", found, want)
 	}
 }
+
+// TestMariaDBRebuildWithIndexElsewhere has an index of the binary log that would lead a copy to the former files.
+func TestMariaDBRebuildWithIndexElsewhere(t *testing.T) {
+	tier.Soak(t, 15*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	m.moveFiles("mv remote/bin.index volume/logs.index", "log-bin-index = "+m.dir+"/volume/logs.index")
+	m.sql("remote", "SET GLOBAL read_only = 1")
+	const accepted = "the copy has begun"
+	endsWith := func(name, want string, settings ...string) {
+		t.Helper()
+		settings = append(settings, "backup() { echo "+accepted+" >&2; return 1; }")
+		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: found %v, expected %q", name, err, want)
+		}
+	}
+	endsWith("check", "log_bin_index", "set -- --check $1")
+	endsWith("rebuild", "log_bin_index")
+
+	m.stopRemote()
+	logElsewhere := "log-bin = " + m.dir + "/volume/bin"
+	for index, want := range map[string]string{
+		m.dir + "/volume/logs.index":    "log_bin_index",
+		m.dir + "/other/bin.index":      "log_bin_index",
+		m.dir + "/volume/bin.index":     accepted,
+		m.dir + "/volume/bin.log.index": accepted,
+		"logs.index":                    accepted,
+	} {
+		endsWith(index, want, m.usualFiles(logElsewhere, "log-bin-index = "+index))
+	}
+}
