@@ -59,6 +59,20 @@ func (w workspace) offCause(m Machine, saved bool) (cause Reason, err error) {
 	return cause, os.WriteFile(w.offNote(), []byte(cause), 0o600)
 }
 
+// SavedBeforeBackup reports whether a backup has found the memory of a machine saved, and its guest has not ended since.
+// libvirt forgets a 'virsh save' during that backup. folder is that of Source. The guest must be shut off.
+func (m Machine) SavedBeforeBackup(folder string) (bool, error) {
+	note, _ := os.ReadFile(workspaceOf(folder, m.domain.Name).offNote()) // it seldom exists
+	if Reason(note) != NotRunning {
+		return false, nil
+	}
+	if m.StartedForBackup() { // that backup has just renewed the note
+		return true, nil
+	}
+	shutDown, crashed, _, err := m.lastEnd()
+	return !shutDown && !crashed, err
+}
+
 // StartedForBackup reports whether a machine has a process only because a backup reads it. Its guest is shut off.
 func (m Machine) StartedForBackup() bool { return m.hasLiveMetadata(backupNamespace) }
 

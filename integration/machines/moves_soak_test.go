@@ -70,6 +70,17 @@ func TestSoakSavedMachine(t *testing.T) {
 		s.remote.expect(1, "switchover shop --reason test", "its memory is saved on hv-a1")
 		hv.Virsh(commands[1]...)
 	}
+
+	t.Log("a backup replaces libvirt's reason for the end of the machine")
+	s.remote.await("switchover shop --dry-run", "No obstacles")
+	hv.Virsh("save", "web-1", file)
+	s.city.expect(0, "replication run web-1", "paused or saved")
+	s.city.Kill() // its next report is newer than the backup
+	s.city.Start()
+	s.city.await("switchover shop --dry-run", "its memory is saved on hv-a1")
+	hv.Virsh("restore", file)
+	s.remote.await("switchover shop --dry-run", "No obstacles")
+	s.move("switchover")
 }
 
 // TestSoakLiveOnlyDevices attaches devices without --config. The last recovery point of a planned run would lack them.

@@ -132,7 +132,7 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	if !g.belongs(m.origin) {
 		return found{state: Absent, namesake: m.Instance() > 0 && m.origin == machine.Origin{}}, nil
 	}
-	var errs [5]error
+	var errs [6]error
 	m.state, errs[0] = m.State()
 	m.persistent, errs[1] = m.Persistent()
 	m.autostart, errs[2] = m.Autostart()
@@ -142,6 +142,9 @@ func (g *guest) inspect(h *machine.Hypervisor) (m found, err error) {
 	}
 	if m.state == machine.Paused && m.StartedForBackup() {
 		m.state = machine.ShutOff
+	}
+	if m.state == machine.ShutOff && !m.saved {
+		m.saved, errs[5] = m.SavedBeforeBackup(g.cfg.ScratchFolder())
 	}
 	return m, cmp.Or(errs[:]...)
 }
