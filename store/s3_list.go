@@ -56,6 +56,15 @@ func MayOmitObjects(ctx context.Context, s Store) (bool, error) {
 	return hasMarkers, b.wrap("read the versioning of", "", err)
 }
 
+// UnlistedFolders returns the patterns of folders in which a store is known to accept objects that it never lists.
+// The store must have been listed before.
+func UnlistedFolders(s Store) []string {
+	if b, is := s.(*bucket); is && b.seaweedFS.Load() {
+		return []string{".uploads", "*.versions"}
+	}
+	return nil
+}
+
 // hidden reports whether a listing with the prefix leaves the key out.
 func hidden(key, prefix string) bool {
 	return strings.HasPrefix(key, Folder) && !strings.HasPrefix(prefix, Folder)

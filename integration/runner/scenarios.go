@@ -51,6 +51,7 @@ func variants(tests []marked) (all []scenario) {
 
 	seaweedFS := scenario{peer: "seaweedfs", env: []string{"PHAROS_S3=seaweedfs"}}
 	add("SeaweedFS", seaweedFS, 1, "store", "^TestS3(Errors)?$")
+	add("SeaweedFS", seaweedFS, 1, "internal/doctor", "^TestSourceThatHidesFolders$")
 	add("SeaweedFS", seaweedFS, 2, "replication/objects", "^Test(Run|CompareAndRestore|FolderOrder|Metadata|MetadataAcrossAMove|BitRotWithoutMD5|DifficultKeys|CopiesStayAfterManyDeletes|ObjectThatBecameAFolderIsDeleted|HeadersAreCopiedAsTheyAre)$")
 	add("SeaweedFS", seaweedFS, 2, "integration/backup", "^TestOnlyTheStoreIsLeft$")
 

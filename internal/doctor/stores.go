@@ -87,6 +87,7 @@ func (d *doctor) source(ds replication.Dataset) {
 	switch points := ds.Points; {
 	case points == nil:
 		d.start(object, func(ctx context.Context) Finding { return d.list(ctx, ds.Source) })
+		d.startAll(object, func(ctx context.Context) []Finding { return d.unlistedFolders(ctx, ds) })
 		d.startAll(object, func(ctx context.Context) []Finding { return d.droppedRedirects(ctx, ds) })
 		d.startAll(object, func(ctx context.Context) []Finding { return d.unnoticedRevert(ctx, ds) })
 	case points.Database != nil, points.Machine != nil: // the subjects databases and machines
@@ -98,10 +99,10 @@ func (d *doctor) source(ds replication.Dataset) {
 	}
 }
 
-// targetBuckets returns the buckets among the targets of a dataset that this node can open.
-func (d *doctor) targetBuckets(ds replication.Dataset) iter.Seq2[replication.Location, store.Store] {
+// buckets returns the buckets among some stores that this node can open.
+func (d *doctor) buckets(stores []replication.Location) iter.Seq2[replication.Location, store.Store] {
 	return func(yield func(replication.Location, store.Store) bool) {
-		for _, l := range ds.Targets {
+		for _, l := range stores {
 			if l.Dir != "" || !d.usable(l) {
 				continue
 			}
@@ -112,6 +113,27 @@ func (d *doctor) targetBuckets(ds replication.Dataset) iter.Seq2[replication.Loc
 	}
 }
 
+// unlistedFolders warns of the buckets that can have objects which no run would find. Other tests report a store that fails.
+func (d *doctor) unlistedFolders(ctx context.Context, ds replication.Dataset) (findings []Finding) {
+	ctx, cancel := d.request(ctx)
+	defer cancel()
+	sources := []replication.Location{ds.Source}
+	if ds.Service != "" { // the direction follows the service
+		sources = ds.Stores()
+	}
+	for l, bucket := range d.buckets(sources) {
+		_, _ = store.First(ctx, bucket, l.Prefix) // the answer names the server
+		if folders := store.UnlistedFolders(bucket); len(folders) > 0 {
+			findings = append(findings, Finding{
+				Result: Warning,
+				Text:   fmt.Sprintf("%s does not list the objects in folders named %s, so they get no copy", l.Name, words.Or(folders)),
+				Remedy: "make sure that the application has no such folders, or use another server",
+			})
+		}
+	}
+	return findings
+}
+
 // droppedRedirects warns of the buckets in which the copy of a bucket would lack the redirects of a website.
 // Other tests report a store that fails.
 func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (findings []Finding) {
@@ -120,7 +142,7 @@ func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (
 	}
 	ctx, cancel := d.request(ctx)
 	defer cancel()
-	for l, bucket := range d.targetBuckets(ds) {
+	for l, bucket := range d.buckets(ds.Targets) {
 		if keeps, err := store.KeepsRedirects(ctx, bucket); err == nil && !keeps {
 			findings = append(findings, Finding{
 				Result: Warning, Text: l.Name + " drops the header x-amz-website-redirect-location, so its copy lacks the redirects of a website",
@@ -136,7 +158,7 @@ func (d *doctor) droppedRedirects(ctx context.Context, ds replication.Dataset) (
 func (d *doctor) expiringBackups(ctx context.Context, ds replication.Dataset) (findings []Finding) {
 	ctx, cancel := d.request(ctx)
 	defer cancel()
-	for l, bucket := range d.targetBuckets(ds) {
+	for l, bucket := range d.buckets(ds.Targets) {
 		if expires, err := store.ExpiresObjects(ctx, bucket, l.Prefix); err == nil && expires {
 			findings = append(findings, Finding{
 				Result: Warning,
@@ -153,7 +175,7 @@ func (d *doctor) expiringBackups(ctx context.Context, ds replication.Dataset) (f
 func (d *doctor) expiringCopies(ctx context.Context, ds replication.Dataset) (findings []Finding) {
 	ctx, cancel := d.request(ctx)
 	defer cancel()
-	for l, bucket := range d.targetBuckets(ds) {
+	for l, bucket := range d.buckets(ds.Targets) {
 		if expires, err := store.ExpiresObjects(ctx, bucket, l.Prefix); err == nil && expires && keepsObjects(ctx, ds.Source) {
 			findings = append(findings, Finding{
 				Result: Warning,

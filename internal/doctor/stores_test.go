@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -64,6 +66,25 @@ datasets: {files: {from: east, to: cloud}}`, bucket.Endpoint, bucket.Bucket, buc
 	expect(t, in, "stores", source, target)
 	publish("*")
 	expect(t, in, "stores", source, row{"trash of files", Warning, "anybody who reaches cloud can read .pharos/...", "..."}, target)
+}
+
+func TestSourceThatHidesFolders(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	server, f := storetest.StartServer(t), newFolder(t)
+	bucket, objects := server.Settings(t, "site"), server.Bucket(t, "site")
+	const key = "report.versions/1"
+	_, err := server.Client(t).PutObject(t.Context(), bucket.Bucket, key, strings.NewReader("1"), 1, minio.PutObjectOptions{})
+	must(t, err)
+	must(t, os.Mkdir(f.path("west"), 0o700))
+	in := f.load(single("replicate") + fmt.Sprintf(`
+stores: {west: {node: a, dir: $DIR/west}, cloud: {site: east, s3: {endpoint: %q, bucket: %s, credentials_file: %q}}}
+datasets: {files: {from: cloud, to: west}}`, bucket.Endpoint, bucket.Bucket, bucket.CredentialsFile))
+	rows := []row{{"source of files", OK, "cloud can be listed", ""}}
+	if !slices.Contains(storetest.Keys(t, objects, ""), key) {
+		rows = append(rows, row{"source of files", Warning, "cloud does not list the objects in folders named .uploads or *.versions, ...", "..."})
+	}
+	expect(t, in, "stores", append(rows, row{"west", OK, "...", ""})...)
 }
 
 // TestSourceWithoutGeneration has a file in the place of the folder, because permissions do not stop root.
