@@ -160,8 +160,7 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 	for _, w := range words.Unique(res.Preview.Warnings) { // an order for several sites can repeat a warning
 		p.linef("%s %s", p.paint(yellow, "warning:"), w)
 	}
-	moves := slices.ContainsFunc(res.Preview.Names, func(n policy.PreviewName) bool { return n.Changed })
-	if r.Kind == policy.KindDrain && !r.Clear && moves {
+	if summary.LeavesConnections(r.Order(""), res.Preview) {
 		p.openConnections()
 	}
 	p.waiting(res.Preview.Waiting)
@@ -184,7 +183,7 @@ func (p *page) orderResult(r api.OrderRequest, res api.OrderResult) {
 
 // openConnections says that a new answer does not move the clients that are connected.
 func (p *page) openConnections() {
-	p.linef("%s if the application still runs at the former site, restart it: open connections stay there.", p.paint(yellow, "note:"))
+	p.linef("%s %s.", p.paint(yellow, "note:"), summary.OpenConnections)
 }
 
 // approval prints the statements that an operator must confirm before an order, and its role if operate is too low.

@@ -149,6 +149,15 @@ func SideEffects(p policy.Preview, clears bool) (list []string) {
 	return list
 }
 
+// OpenConnections is the note for a drain or a planned run: a new answer does not move the clients that are connected.
+const OpenConnections = "if the application still runs at the former site, restart it: open connections stay there"
+
+// LeavesConnections reports whether an order with this effect needs the note OpenConnections.
+func LeavesConnections(o policy.Order, p policy.Preview) bool {
+	moves := slices.ContainsFunc(p.Names, func(n policy.PreviewName) bool { return n.Changed })
+	return o.Kind == policy.KindDrain && !o.Clear && moves
+}
+
 // OnlyDNS returns the caution for a failover whose services have a plan, or "". See Planned.
 func OnlyDNS(services []policy.ServiceStatus, key string, metro policy.MetroID) string {
 	if run := Planned(services, key, metro); run != nil {

@@ -217,6 +217,8 @@ func (d *Dashboard) dryRun(ctx context.Context, caller api.Caller, order api.Ord
 	return result.Preview, caller.Authorize(result.Preview.Role, "this order")
 }
 
+const openConnections = "Afterwards, " + summary.OpenConnections + "."
+
 // sendForm sends the form of an order. rejected is the reason why the node did not accept it; nil before the first attempt.
 func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.Caller, f url.Values, rejected error) {
 	order, terms, err := readOrder(f)
@@ -237,6 +239,9 @@ func (d *Dashboard) sendForm(w http.ResponseWriter, r *http.Request, caller api.
 		s.describeEffect(&form, p, order.Clear)
 		if caution := summary.OnlyDNS(s.Decision.Services, order.Key, p.Metro); caution != "" {
 			form.Warn = append(form.Warn, caution)
+		}
+		if summary.LeavesConnections(order.Order(""), p) {
+			form.Warn = append(form.Warn, openConnections)
 		}
 	}
 	d.sendDialog(w, r, f, form, rejected)

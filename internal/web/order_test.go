@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -238,5 +239,26 @@ func TestDialogShowsTheCopies(t *testing.T) {
 	b := judged{fixed: node(services(1)), preview: policy.Preview{Copies: []policy.Copy{{Dataset: "uploads", From: "city-a", To: "city-b"}}}}
 	if got, want := dialog(t, b, "kind=drain&key=site/city-a"), "First copies uploads from city-a to city-b"; !strings.Contains(got, want) {
 		t.Errorf("the dialog does not show %q: %s", want, got)
+	}
+}
+
+func TestDialogNamesOpenConnections(t *testing.T) {
+	b := judged{fixed: node(services(1)), preview: policy.Preview{Names: []policy.PreviewName{{Name: "www.shop.example.", Changed: true}}}}
+	for query, want := range map[string]bool{"kind=drain&key=site/city-a": true, "kind=drain&key=site/city-a&clear=yes": false} {
+		if got := dialog(t, b, query); strings.Contains(got, "open connections stay there") != want {
+			t.Errorf("%s: found %s, expected a note about open connections: %t", query, got, want)
+		}
+	}
+}
+
+func TestFormOfAPlannedRunNamesOpenConnections(t *testing.T) {
+	b := grouped{fixed: node(nil)}
+	b.plans.Plans = []plan.Overview{{Name: "to-remote"}}
+	d := New(b, slog.New(slog.DiscardHandler), nil, nil)
+	for kind, want := range map[plan.Kind]bool{plan.Switchover: true, plan.Failover: false} {
+		form, err := d.startForm(t.Context(), api.Caller{}, plan.Request{Plan: "to-remote", Kind: kind})
+		if err != nil || slices.Contains(form.Warn, openConnections) != want {
+			t.Errorf("%s: found %q and %v, expected a note about open connections: %t", kind, form.Warn, err, want)
+		}
 	}
 }

@@ -317,6 +317,10 @@ func (d *Dashboard) completeRunForm(ctx context.Context, s *state, form formData
 	if form.Digest == "" { // nothing can start
 		form.Remedy = cmp.Or(form.Remedy, dryRun)
 	}
+	movesApplication := q.Planned() && q.Database == "" && q.Dataset == "" // the fence of a pair ends its sessions
+	if movesApplication && form.Digest != "" {
+		form.Warn = append(form.Warn, openConnections)
+	}
 	if ignored {
 		form.Confirm = append(slices.Clone(form.Confirm), ignoreDataLoss)
 		form.Command += " --break-glass data-loss"
