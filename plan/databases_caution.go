@@ -51,7 +51,7 @@ func (r *databases) returnWarnings() []string {
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s can accept writes after a start, until a node fences %s. Keep %[2]s stopped until the DNS TTL and the connection timeout of %s clients have passed",
+	return []string{fmt.Sprintf("%s can accept writes after a start, until a node fences %s. Keep %[2]s stopped until the run has ended, and the DNS TTL and the connection timeout of %s clients have passed",
 		firstNames(names), words.Plural(len(names), "it", "them"), words.Plural(len(names), "its", "their"))}
 }
 

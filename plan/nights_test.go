@@ -55,7 +55,7 @@ func TestEvidence(t *testing.T) {
 			"orders at city-b accepts no writes (replica, unreachable since 00:00:01)",
 			"partially done: ",
 			"check ok: no obstacles. Warning: orders at city-a can accept writes after a start, until a node fences it. " +
-				"Keep it stopped until the DNS TTL and the connection timeout of its clients have passed",
+				"Keep it stopped until the run has ended, and the DNS TTL and the connection timeout of its clients have passed",
 			"start ok: load balancers at remote accept connections",
 			"fence partial: orders accepts no writes at city-a, city-b, partly by confirmation. Applications there may still run: pause city-a: no route to host\npause city-b: no route to host",
 			"sync ok: remote has all data that reached it: orders up to N",
