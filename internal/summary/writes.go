@@ -81,7 +81,7 @@ func writesText(d *policy.DatabaseStatus) words.Message {
 		m.Text += primary + " is read-only or fenced"
 	case policy.CommitsHang:
 		m.Text += "commits hang on " + primary
-		m.Remedy = "check its disk, its locks and its synchronous replica"
+		m.Remedy = "check its disk, its synchronous replica and its locks, such as that of a stalled backup or rebuild"
 	case policy.DiskFull:
 		m.Text = fmt.Sprintf("%s can't store more data: the disk of %s is full", d.Database, primary)
 	case policy.CommitsWait:
