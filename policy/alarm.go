@@ -141,6 +141,7 @@ const (
 
 	AlarmHostUnresolved     AlarmCode = "host-unresolved"
 	AlarmHostAddressIgnored AlarmCode = "host-address-ignored"
+	AlarmHostAddressesMixed AlarmCode = "host-addresses-mixed"
 
 	AlarmZoneNotServed     AlarmCode = "zone-not-served"
 	AlarmZoneNotSteered    AlarmCode = "zone-not-steered"

@@ -558,7 +558,7 @@ groups:
       - alert: PharosWarningAlarm
         expr: |
           max by (cluster, alarm, code) ((
-            alarm:pharos_alarm:trusted{code=~"checks-not-running|checks-files-stale|host-unresolved|host-address-ignored|node-isolated|link-not-measured|zone-not-steered"}
+            alarm:pharos_alarm:trusted{code=~"checks-not-running|checks-files-stale|host-unresolved|host-address-ignored|host-addresses-mixed|node-isolated|link-not-measured|zone-not-steered"}
             or alarm:pharos_alarm:trusted{code=~"service-family-down|checks-flapping"}
             or alarm:pharos_alarm:trusted{code=~"node-clock-skew|node-messages-rejected|node-entries-denied|node-entries-invalid"}
             or alarm:pharos_alarm:trusted{code=~"disk-damaged|file-missing|gossip-failing|stores-failing|api-failing|agent-failing"}

@@ -3,7 +3,9 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -100,7 +102,7 @@ func (d *doctor) resolveTargets(ctx context.Context) (checks []check, findings [
 		l, known := lookups[t.Host]
 		if !known {
 			l = d.Settings.Hosts.Resolver.Resolve(ctx, t.Host)
-			lookups[t.Host], findings = l, append(findings, d.hostFinding(of, l).of(t.Host+" at "+string(of.Site)))
+			lookups[t.Host], findings = l, append(findings, d.hostFinding(t.Host, of, l).of(t.Host+" at "+string(of.Site)))
 		}
 		for _, a := range slices.Concat(l[0].Addresses, l[1].Addresses) {
 			checks = append(checks, check{t.At(a), of})
@@ -109,19 +111,40 @@ func (d *doctor) resolveTargets(ctx context.Context) (checks []check, findings [
 	return checks, findings
 }
 
-func (d *doctor) hostFinding(of policy.Target, l hosts.Lookup) Finding {
-	found, ignored := len(l[0].Addresses)+len(l[1].Addresses), slices.Concat(l[0].Ignored, l[1].Ignored)
+func (d *doctor) hostFinding(host string, of policy.Target, l hosts.Lookup) Finding {
+	found, ignored := slices.Concat(l[0].Addresses, l[1].Addresses), slices.Concat(l[0].Ignored, l[1].Ignored)
+	private, public, mixed := hosts.PrivateBesidePublic(found, slices.Concat(found, d.addressesBeside(host)))
 	switch {
 	case len(ignored) > 0:
-		return failed("it resolves to "+ignored[0].String()+", which is ignored", "correct the records of that name, or the key host")
-	case found > 0:
-		return passed("it has %d %s", found, words.Plural(found, "address", "addresses"))
+		return failed("it resolves to "+ignored[0].String()+", which is ignored",
+			"correct the records of that name or the key host, or set dns.resolvers to resolvers without DNS64")
+	case mixed:
+		return Finding{
+			Result: Warning,
+			Text:   fmt.Sprintf("it resolves to the private address %s, but its service also has %s: clients may not reach both", private, public),
+			Remedy: "unless they do, set dns.resolvers to resolvers that answer as those of the clients do, or correct the key host",
+		}
+	case len(found) > 0:
+		return passed("it has %d %s", len(found), words.Plural(len(found), "address", "addresses"))
 	case l[0].Err != nil:
 		return failed("it can't be resolved: "+l[0].Err.Error(), "repair the resolver, or set dns.resolvers")
 	case d.startedByPlan(of):
 		return notTested("it has no address in DNS, but a plan starts the applications of this site", "rehearse the plan")
 	}
 	return failed("it has no address in DNS", "create the load balancer, or correct the key host")
+}
+
+// addressesBeside returns the fixed addresses of the services that have an endpoint with a host.
+func (d *doctor) addressesBeside(host string) (list []netip.Addr) {
+	for _, s := range d.Settings.Policy.Services {
+		if !slices.ContainsFunc(s.Endpoints, func(e policy.Endpoint) bool { return e.Host == host }) {
+			continue
+		}
+		for _, e := range s.Endpoints {
+			list = append(list, e.Addresses...)
+		}
+	}
+	return list
 }
 
 // startedByPlan reports whether the hook of a plan starts a service with this target, or the site that requires it.

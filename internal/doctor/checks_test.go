@@ -7,11 +7,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/probe/hosts"
 )
 
 // withService returns a configuration whose service has a health check of a port at two sites.
@@ -48,6 +50,21 @@ plans: {move: {from: [east], to: west, services: [mail], hooks: {start: {exec: [
 	cancel()
 	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
 	must(t, compare(ended, in, "checks", late, late))
+}
+
+// If all nodes use an internal resolver, none of them sees the public address of a host.
+func TestPrivateHostBesidePublicEndpoints(t *testing.T) {
+	t.Parallel()
+	lookup := hosts.Lookup{{Addresses: []netip.Addr{netip.MustParseAddr("172.31.0.9")}}}
+	for east, want := range map[string]Result{"192.0.2.1": Warning, "10.1.0.1": OK, "2001:db8::1": OK} {
+		f, text := withService(t, 1)
+		text = strings.Replace(text, "address: 127.0.0.1}, {site: west, address: 127.0.0.2}]", `address: "`+east+`"}, {site: west, host: lb.example}]`, 1)
+		d := doctor{Input: f.load(text)}
+		target := d.Settings.Hosts.Endpoints[0].Target
+		if got := d.hostFinding(target.Host, d.Settings.Policy.Targets[target.ID], lookup); got.Result != want {
+			t.Errorf("beside %s: found %+v, expected %s", east, got, want)
+		}
+	}
 }
 
 func TestProgramOfACheckTimesOut(t *testing.T) {

@@ -15,7 +15,8 @@ import (
 // alarmAfter is the time for which lookups may fail without an alarm.
 const alarmAfter = 5 * time.Minute
 
-// alarms returns the hosts that this node can't resolve, and those with addresses that it ignores.
+// alarms returns the hosts that this node can't resolve, those with addresses that it ignores, and
+// those with private and public addresses.
 func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 	for _, host := range slices.Sorted(maps.Keys(t.names)) {
 		n, e := t.names[host], t.endpoints[slices.IndexFunc(t.endpoints, func(e *endpoint) bool { return e.Target.Host == host })]
@@ -37,9 +38,20 @@ func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 				Code: policy.AlarmHostAddressIgnored, Severity: policy.Warning, Cause: "host-address/" + host, Since: n.ignoredSince, Shared: true,
 				Fault: policy.Fault{
 					Title:  subject + " has addresses that are ignored",
-					Reason: fmt.Sprintf("%s resolves to %s, expected no loopback, link-local or multicast address, and none of the configuration", host, addressList(n.ignored)),
+					Reason: fmt.Sprintf("%s resolves to %s, expected no loopback, link-local, multicast or NAT64 address, and none of the configuration", host, addressList(n.ignored)),
 				},
-				Remedy:  "correct the records of that name, or the key host",
+				Remedy:  "correct the records of that name or the key host, or set dns.resolvers to resolvers without DNS64",
+				Command: "pharos status " + string(e.Service),
+			})
+		}
+		if !n.mixedSince.IsZero() {
+			list = append(list, policy.AlarmStatus{
+				Code: policy.AlarmHostAddressesMixed, Severity: policy.Warning, Cause: "host-mixed/" + host, Since: n.mixedSince, Shared: true,
+				Fault: policy.Fault{
+					Title:  subject + " can be answered with an address that clients do not reach",
+					Reason: fmt.Sprintf("%s resolves to the private address %s and to the public address %s", host, n.private, n.public),
+				},
+				Remedy:  "set dns.resolvers to resolvers that answer as those of the clients do, or use a host that has only the addresses for clients",
 				Command: "pharos status " + string(e.Service),
 			})
 		}

@@ -4,7 +4,8 @@
 //
 // resolve.go asks the resolvers, and name.go ages the addresses of their responses. tracker.go combines
 // the health checks, and publish.go elects the writer and chooses the addresses. Those three have no clock
-// and no sockets. Watcher connects them to a node; its Run owns all goroutines.
+// and no sockets. scope.go tells private addresses from public ones. Watcher connects all to a node;
+// its Run owns all goroutines.
 package hosts
 
 import (

@@ -36,6 +36,10 @@ type name struct {
 	failingSince time.Time
 	ignored      []netip.Addr
 	ignoredSince time.Time
+
+	// private and public are two addresses that nodes have found for the host, if it has both kinds.
+	private, public netip.Addr
+	mixedSince      time.Time // zero unless it has both
 }
 
 func newName() *name { return &name{missing: map[netip.Addr]time.Duration{}, ttl: minInterval} }

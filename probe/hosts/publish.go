@@ -128,6 +128,29 @@ func (t *tracker) follow(v View, now time.Time) {
 		e.stored = next
 	}
 	t.deferToWriters(v)
+	t.compareSightings(v, now)
+}
+
+// compareSightings notes the hosts that have private and public addresses. Those of all nodes count,
+// because each site may have another resolver, and each node may become the writer.
+func (t *tracker) compareSightings(v View, now time.Time) {
+	own := t.report()
+	for host, n := range t.names {
+		all := own[host].Addresses
+		for _, p := range v.Peers {
+			found := p.Report[host].Addresses
+			all = append(all, found[:min(len(found), 2*policy.MaxHostAddresses)]...)
+		}
+		all = slices.DeleteFunc(all, func(a netip.Addr) bool { return !policy.IsRemoteUnicast(a) })
+		slices.SortFunc(all, netip.Addr.Compare) // so that all nodes name the same two
+		var mixed bool
+		n.private, n.public, mixed = PrivateBesidePublic(all, all)
+		if !mixed {
+			n.mixedSince = time.Time{}
+		} else if n.mixedSince.IsZero() {
+			n.mixedSince = now
+		}
+	}
 }
 
 // deferToWriters gives the addresses of the entries to each host for which the resolver of the writer has a

@@ -116,7 +116,7 @@ func (r Resolver) read(m *dns.Msg, q dns.Question) (Response, error) {
 			continue
 		}
 		ttl = min(ttl, ttlOf(rr))
-		if policy.IsRemoteUnicast(a) && !r.Reserved[a] {
+		if policy.IsRemoteUnicast(a) && !r.Reserved[a] && !isNAT64(a) {
 			out.Addresses = append(out.Addresses, a)
 		} else {
 			out.Ignored = append(out.Ignored, a)

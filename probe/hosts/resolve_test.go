@@ -96,3 +96,13 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// A resolver with DNS64 invents these addresses, which work only in its own network.
+func TestAddressesOfNAT64AreIgnored(t *testing.T) {
+	m := message(t, 0, "lb.example. AAAA 64:ff9b::c000:201\nlb.example. AAAA 64:ff9b:1::c000:201")
+	m.Question[0].Qtype = dns.TypeAAAA
+	got, err := Resolver{}.read(m, m.Question[0])
+	if err != nil || len(got.Addresses) > 0 || len(got.Ignored) != 2 {
+		t.Errorf("found %+v and %v, expected two ignored addresses", got, err)
+	}
+}

@@ -255,3 +255,35 @@ func TestChecksGetNewNames(t *testing.T) {
 		t.Errorf("found %+v, expected one check with the new name", found)
 	}
 }
+
+// Clients may not reach a private address, although it passes the check of the writer.
+func TestPrivateAddressesBesidePublicOnesRaiseAnAlarm(t *testing.T) {
+	for name, c := range map[string]struct {
+		own, other string // the addresses that this node and another node resolve
+		want       string // in the reason; "" for no alarm
+	}{
+		"both in one response":      {own: "172.31.0.9 192.0.2.1", want: "172.31.0.9 and to the public address 192.0.2.1"},
+		"private for the writer":    {own: "172.31.0.9", other: "192.0.2.1", want: "172.31.0.9 and to the public address 192.0.2.1"},
+		"private for its successor": {own: "192.0.2.1", other: "10.0.0.9", want: "10.0.0.9 and to the public address 192.0.2.1"},
+		"shared addresses":          {own: "100.64.0.9", other: "192.0.2.1", want: "100.64.0.9 and to the public address 192.0.2.1"},
+		"unique local addresses":    {own: "fd00::9", other: "2001:db8::1", want: "fd00::9 and to the public address 2001:db8::1"},
+		"public subsets":            {own: "192.0.2.1", other: "192.0.2.2"},
+		"an internal load balancer": {own: "10.0.0.8", other: "10.0.0.9 2001:db8::1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, found(c.own, 0))
+			r.others = []Peer{{"b", "city", Report{"lb.example": {Insight: Reaches, Addresses: addrs(c.other)}}}}
+			r.after(5, c.own, true)
+			alarms := r.alarms(r.now)
+			reasons := strings.Join(words.Each(alarms, func(a policy.AlarmStatus) string { return a.Reason }), "; ")
+			if (len(alarms) > 0) != (c.want != "") || !strings.Contains(reasons, c.want) {
+				t.Errorf("found the alarms %q, expected %q", reasons, c.want)
+			}
+			r.dns, r.others = found("192.0.2.7", 0), nil
+			r.after(30, "192.0.2.7", true)
+			if left := r.alarms(r.now); len(left) > 0 {
+				t.Errorf("found %v after the repair", left)
+			}
+		})
+	}
+}
