@@ -64,7 +64,7 @@ cluster:
 # services:
 #   shop:
 #     names: [www.shop.example.]
-#     check: {tcp: {port: 443}}
+#     check: {http: {url: "https://{address}/", host: www.shop.example}}
 #     endpoints:
 {{- range .Nodes}}
 #       - {site: {{.Site}}, address: ADDRESS}

@@ -8,7 +8,7 @@ dns:
 services:
   shop:
     names: [www.shop.example.]
-    check: {tcp: {port: 443}}
+    check: {tcp: {port: 443}}   # only connects: an http check also notices a dead application
     endpoints:
       - {site: city-a, address: 203.0.113.10}
       - {site: city-b, address: 203.0.113.20}

@@ -44,8 +44,32 @@ func (d *doctor) healthChecks() {
 			})
 		}
 		tests.Wait()
-		return append(findings, results...)
+		return slices.Concat(findings, results, d.shallowCheckFindings())
 	})
+}
+
+// shallowCheckFindings warns of each service whose check passes without an answer of its application.
+func (d *doctor) shallowCheckFindings() (findings []Finding) {
+	needsNoAnswer := map[policy.TargetID]bool{}
+	for _, t := range d.Settings.Targets {
+		onlyConnects := t.Check.TCP != nil && t.Check.TCP.Expect == ""
+		needsNoAnswer[t.ID] = onlyConnects || t.Check.ICMP != nil
+	}
+	for _, s := range d.Settings.Policy.Services {
+		if s.Follows.Database != "" {
+			continue // the nodes log in to its database
+		}
+		targets := s.Endpoints[0].At[0].Targets // all endpoints have the same kind of check
+		if len(targets) > 0 && needsNoAnswer[targets[0]] {
+			findings = append(findings, Finding{
+				Object: "service " + string(s.ID),
+				Result: Warning,
+				Text:   "its check needs no answer of the application, so a frozen server or a load balancer without servers stays up",
+				Remedy: "use an http check, a tcp check with expect, or an exec check",
+			})
+		}
+	}
+	return findings
 }
 
 // clientNames returns for each target the first name of each of its services, except wildcards.

@@ -29,6 +29,8 @@ services:
 `, port)
 }
 
+var onlyConnects = row{"service shop", Warning, "its check needs no answer of the application, ...", "use an http check, ..."}
+
 func TestHealthChecks(t *testing.T) {
 	t.Parallel()
 	open := testkit.FreeAddress(t)
@@ -37,19 +39,46 @@ func TestHealthChecks(t *testing.T) {
 	defer l.Close()
 	f, text := withService(t, open.Port())
 	east := row{"... at east", OK, "...", ""}
-	expect(t, f.load(text), "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."})
+	expect(t, f.load(text), "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."}, onlyConnects)
 
 	in := f.load(text + "plans: {move: {from: [east], to: west, services: [shop], hooks: {start: {exec: [/bin/sh]}}}}")
-	expect(t, in, "checks", east, row{"... at west", NotTested, "..., but a plan starts the applications of this site", "rehearse the plan"})
+	expect(t, in, "checks", east, row{"... at west", NotTested, "..., but a plan starts the applications of this site", "rehearse the plan"}, onlyConnects)
 
 	unplanned := f.load(text + `  mail: {names: [mail.shop.example.], endpoints: [{site: east, address: 127.0.0.3}, {site: west, address: 127.0.0.4}]}
 plans: {move: {from: [east], to: west, services: [mail], hooks: {start: {exec: [/bin/sh]}}}}`)
-	expect(t, unplanned, "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."})
+	expect(t, unplanned, "checks", east, row{"... at west", Failed, "...refused...", "start or repair the service there, ..."}, onlyConnects)
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
-	must(t, compare(ended, in, "checks", late, late))
+	must(t, compare(ended, in, "checks", late, late, onlyConnects))
+}
+
+// A load balancer without servers, and the kernel of a frozen server, accept connections and answer pings.
+func TestChecksThatNeedNoAnswerOfTheApplication(t *testing.T) {
+	t.Parallel()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // the warning does not depend on the results
+	late := row{"...", NotTested, "the check has not ended in time", "raise --timeout"}
+	for check, warns := range map[string]bool{
+		`tcp: {port: 1}`:                     true,
+		`tcp: {port: 1, tls: {}}`:            true,
+		`tcp: {port: 1, send: PING}`:         true,
+		`tcp: {port: 1, proxy_protocol: v2}`: true,
+		`icmp: {}`:                           true,
+		`tcp: {port: 1, expect: PONG}`:       false,
+		`http: {url: "http://{address}:1/"}`: false,
+		`dns: {name: other.example.}`:        false,
+	} {
+		t.Run(check, func(t *testing.T) {
+			f, text := withService(t, 1)
+			want := []row{late, late}
+			if warns {
+				want = append(want, onlyConnects)
+			}
+			must(t, compare(ended, f.load(strings.Replace(text, "tcp: {port: 1}", check, 1)), "checks", want...))
+		})
+	}
 }
 
 // If all nodes use an internal resolver, none of them sees the public address of a host.
