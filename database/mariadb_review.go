@@ -18,6 +18,29 @@ SELECT pharos.read_only_settings() AS places, @@global.tx_read_only AS tx_read_o
   @@replicate_do_table AS replicate_do_table, @@replicate_ignore_table AS replicate_ignore_table,
   @@replicate_wild_do_table AS replicate_wild_do_table, @@replicate_wild_ignore_table AS replicate_wild_ignore_table`
 
+// MariaDBPluginTypes are the types of plugins that a definition can need. The log may be the first to use one.
+const MariaDBPluginTypes = "('AUTHENTICATION', 'DATA TYPE', 'FUNCTION', 'FTPARSER', 'STORAGE ENGINE')"
+
+// MariaDBPluginsOfFiles is an SQL condition for the plugins that the files of a server can need: also those for compression.
+const MariaDBPluginsOfFiles = "plugin_type IN " + MariaDBPluginTypes + " OR plugin_name LIKE 'provider%'"
+
+const mariaPlugins = `
+SELECT DISTINCT plugin_library AS library FROM information_schema.plugins
+WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND (` + MariaDBPluginsOfFiles + `)`
+
+// plugins returns the Host of the server. Replication carries neither INSTALL SONAME nor plugin_load_add.
+func (c mariaControl) plugins(ctx context.Context) (Host, error) {
+	rows, err := c.query(ctx, mariaPlugins)
+	if err != nil {
+		return Host{}, err
+	}
+	loaded := []string{} // nil would be unknown
+	for _, r := range rows {
+		loaded = append(loaded, "plugin "+r["library"])
+	}
+	return Host{Modules: loaded, Used: loaded}, nil
+}
+
 func (c mariaControl) review(ctx context.Context) (Review, error) {
 	var found Review
 	settings, err := one(c.query(ctx, mariaSettings))
@@ -25,6 +48,10 @@ func (c mariaControl) review(ctx context.Context) (Review, error) {
 		return found, notInstalled(err)
 	}
 	sources, err := c.query(ctx, mariaReplication)
+	if err != nil {
+		return found, err
+	}
+	found.Host, err = c.plugins(ctx)
 	if err != nil {
 		return found, err
 	}

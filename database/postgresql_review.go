@@ -16,10 +16,10 @@ WHERE slot_type = 'logical' AND NOT temporary AND NOT pg_is_in_recovery()`
 	pgLacksSearch = `
 SELECT NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
   WHERE nspname = 'pharos' AND proname = 'commits_since' AND has_schema_privilege(n.oid, 'usage')) AS lacks`
-	// pgContents returns the unlogged tables of a database, and the result of pgOtherCollations.
+	// pgContents returns the unlogged tables of a database, and the results of pgOtherCollations and pgExtensions.
 	pgContents = `
 SELECT count(*) AS tables, array_to_string((array_agg(oid::regclass::text ORDER BY oid::regclass::text))[:10], ', ') AS names,
-  (` + pgOtherCollations + `) AS collations
+  (` + pgOtherCollations + `) AS collations, (` + pgExtensions + `) AS extensions
 FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'`
 	// pgOtherCollations names the collations of a database that may sort differently on this host than in its indexes.
 	// CASE keeps the server from loading the hundreds of collations that no index uses.
@@ -57,9 +57,12 @@ func (c pgControl) review(ctx context.Context) (Review, error) {
 	for _, o := range subscriptions {
 		found.LeftBehind = append(found.LeftBehind, o.Cause()+": after a failover, copy its tables again, whatever loss the run states")
 	}
+	c.accessRules(ctx, &found)
+	available := c.modules(ctx, &found)
 	databases, err := c.query(ctx, "SELECT datname FROM "+pgApplications+" d WHERE datallowconn ORDER BY datname")
 	for _, d := range databases {
 		r, err := c.contents(ctx, d["datname"])
+		c.extensions(&found, available, d["datname"], r["extensions"])
 		if r["collations"] != "" {
 			found.Risks = append(found.Risks, c.otherCollations(d["datname"], r["collations"]))
 		}

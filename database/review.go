@@ -12,10 +12,12 @@ import (
 type Review struct {
 	// Obstacles do harm only after the change, so they must not delay a rescue.
 	Obstacles []words.Obstacle
-	// Risks can stop the replication or damage indexes later. They may be accepted, so they are only warnings.
+	// Risks can stop the replication, damage indexes or fail statements later. They may be accepted, so they are only warnings.
 	Risks []words.Obstacle
 	// LeftBehind has the data and the work that replication does not carry.
 	LeftBehind []string
+	// Host is for a comparison with the other members.
+	Host Host
 }
 
 // Events are the scheduled events of a server, by their quoted names.

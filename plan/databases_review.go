@@ -26,6 +26,7 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 	blocking, later := s.limitsBelowTarget()
 	obstacles, warnings = append(obstacles, blocking...), append(warnings, later...)
 	var events [2]database.Events // of these members
+	var hosts [2]database.Host
 	for i, m := range members {
 		found, scheduled, err := m.review(ctx)
 		if err != nil {
@@ -37,7 +38,12 @@ func (r *databases) review(ctx context.Context, s replicaSet) (obstacles []words
 				warnings = append(warnings, text)
 			}
 		}
-		events[i] = scheduled
+		events[i], hosts[i] = scheduled, found.Host
+	}
+	if source != nil {
+		for _, risk := range hosts[0].Lacks(hosts[1], source.Site) {
+			warnings = append(warnings, risk.Of(s.target.String()).String())
+		}
 	}
 	enabled, unknown := r.eventsToMove(events[0], events[1])
 	mayRunAtSource := source == nil || events[1].Scheduler

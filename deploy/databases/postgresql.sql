@@ -31,8 +31,15 @@ CREATE OR REPLACE FUNCTION pharos.commits_since(start pg_lsn) RETURNS bigint SEC
 CREATE OR REPLACE FUNCTION pharos.end_queries() RETURNS bigint SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
   SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
   WHERE pg_is_in_recovery() AND backend_type = 'client backend' AND xact_start IS NOT NULL AND usename <> session_user);
-REVOKE ALL ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries() FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries() TO pharos_admin;
+
+-- Replication does not carry pg_hba.conf, so Pharos compares that of the members. This function omits the options, which can have passwords.
+CREATE OR REPLACE FUNCTION pharos.access_rules() RETURNS json SECURITY DEFINER SET search_path = pg_catalog, pg_temp RETURN (
+  SELECT coalesce(json_agg(json_build_object('type', type, 'database', d, 'user', u, 'method', auth_method, 'address', concat(address, (
+    SELECT '/' || min(n) FROM generate_series(0, 128) n
+    WHERE CASE WHEN n <= masklen(netmask::inet) THEN netmask(set_masklen(netmask::inet, n)) = netmask::inet END))) ORDER BY line), '[]')
+  FROM (SELECT row_number() OVER () AS line, * FROM pg_hba_file_rules) r, unnest(database) d, unnest(user_name) u WHERE error IS NULL);
+REVOKE ALL ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries(), pharos.access_rules() FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION pharos.promoted_at(), pharos.commits_since(pg_lsn), pharos.end_queries(), pharos.access_rules() TO pharos_admin;
 
 -- Only the owner of a database can close it, so repeat this for each owner. pharos_admin can then read, change and drop all that
 -- the owner has. Never grant a role that is a superuser or can become one (as a member of one or of the roles for the files and

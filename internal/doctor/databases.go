@@ -26,6 +26,9 @@ func (d *doctor) databases() {
 		if d.Settings.Node.Roles.Probe && len(db.Members) > 1 {
 			d.startAll(db.Name, func(ctx context.Context) []Finding { return d.sameLimits(ctx, db) })
 		}
+		if d.moves(db) && len(db.Members) > 1 {
+			d.startAll(db.Name, func(ctx context.Context) []Finding { return d.sameHosts(ctx, db) })
+		}
 	}
 }
 
@@ -149,6 +152,28 @@ func (d *doctor) sameLimits(ctx context.Context, db database.Config) (found []Fi
 		for j, other := range members {
 			if low := states[i].Limits.Below(states[j].Limits, other.Site); low != nil {
 				found = append(found, riskFinding(*low).of("at "+string(m.Site)))
+			}
+		}
+	}
+	return found
+}
+
+// sameHosts names each member that lacks modules or access rules of another member. Any of them may become the primary.
+func (d *doctor) sameHosts(ctx context.Context, db database.Config) (found []Finding) {
+	hosts := make([]database.Host, len(db.Members))
+	ctx, cancel := context.WithTimeout(ctx, 2*d.Timeout) // the login, then the queries
+	defer cancel()
+	var reading supervise.WaitGroup
+	for i, m := range db.Members {
+		reading.Go(ctx, func() {
+			hosts[i], _ = database.ReadHost(ctx, db.Engine, m.Admin) // the test of its account has the error
+		})
+	}
+	reading.Wait()
+	for i, m := range db.Members {
+		for j, other := range db.Members {
+			for _, risk := range hosts[i].Lacks(hosts[j], other.Site) {
+				found = append(found, riskFinding(risk).of("at "+string(m.Site)))
 			}
 		}
 	}
