@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -120,7 +121,7 @@ func (m *mariaDB) restoreDirectory(ctx context.Context, r Restore) (done Replaye
 		server.Log = m.Log
 		done, err = server.load(ctx, r, from)
 		if err == nil {
-			done.Warnings = append(host.warningsFor(ctx, server), server.linkedTableWarnings(ctx)...)
+			done.Warnings = slices.Concat(source.pluginWarnings(ctx, server), host.warningsFor(ctx, server), server.linkedTableWarnings(ctx))
 		}
 		return err
 	})

@@ -5,17 +5,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
 // Definitions and the log can depend on state of their server, which a dump must bring along.
 
-// pluginsOfData are the types of plugins that a definition can need. The log may be the first to use one.
-const pluginsOfData = "('AUTHENTICATION', 'DATA TYPE', 'FUNCTION', 'FTPARSER', 'STORAGE ENGINE')"
-
-// extensions selects the statements that load those plugins.
+// extensions selects the statements that load the plugins which a definition can need.
 const extensions = `SELECT CONCAT('INSTALL PLUGIN IF NOT EXISTS ', plugin_name, ' SONAME ', QUOTE(plugin_library)) FROM information_schema.plugins
-WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND plugin_type IN ` + pluginsOfData
+WHERE plugin_library IS NOT NULL AND plugin_status = 'ACTIVE' AND plugin_type IN ` + database.MariaDBPluginTypes
 
 const libraryFunctions = `SELECT CONCAT('CREATE ', IF(type = 'aggregate', 'AGGREGATE ', ''), 'FUNCTION IF NOT EXISTS ', name, ' RETURNS ',
 ELT(ret + 1, 'STRING', 'REAL', 'INTEGER', 'STRING', 'DECIMAL'), ' SONAME ', QUOTE(dl)) FROM mysql.func`

@@ -217,6 +217,7 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 	err = client.session(server.running, func(m *mariaDB) (err error) {
 		if err = d.load(server.running, o.Progress); err == nil {
 			warnings, err = m.keepFence(server.running)
+			warnings = append(warnings, parseMariaSettings(d.Settings).pluginWarnings(server.running, m)...)
 			warnings = slices.Concat(warnings, d.Host.warningsFor(server.running, m), m.linkedTableWarnings(server.running))
 		}
 		return err

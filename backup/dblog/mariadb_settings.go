@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/policy/words"
 )
 
@@ -155,7 +156,7 @@ func sameValue(a, b string) bool {
 // These conditions select the plugins that become settings. A dump installs its plugins by statements, which also
 // lasts in a server with another configuration. But no server starts without its default engine.
 const (
-	pluginsOfFiles = "plugin_type IN " + pluginsOfData + " OR plugin_name LIKE 'provider%'" // of compression
+	pluginsOfFiles = database.MariaDBPluginsOfFiles
 	pluginsOfDump  = "plugin_name = @@GLOBAL.default_storage_engine"
 )
 
@@ -212,6 +213,26 @@ func checkSettings(ctx context.Context, server session, wanted mariaSettings) er
 		return err
 	}
 	return wanted.requireOf(found)
+}
+
+// pluginWarnings names the plugins of the source that a restored server has not loaded. It starts without them.
+// A failure is a warning too, because the data is restored.
+func (s mariaSettings) pluginWarnings(ctx context.Context, server *mariaDB) []string {
+	var own mariaSettings
+	client, err := server.open()
+	if err == nil {
+		defer func() { _ = client.Close() }()
+		own, err = readSettings(ctx, client, pluginsOfFiles)
+	}
+	if err != nil {
+		return []string{"the plugins of the source were not compared: " + err.Error()}
+	}
+	missing := words.Each(s.named(loadPlugin).without(own), func(line string) string { return strings.TrimPrefix(line, loadPlugin+"=") })
+	if len(missing) == 0 {
+		return nil
+	}
+	return []string{"this host lacks plugins that the source had (" + strings.Join(missing, ", ") + "). " +
+		"Logins that need them fail, and tables can appear corrupted: install their packages, and restore again"}
 }
 
 // requireOf returns an error unless the settings of a server equal those of a dump, if these are known.

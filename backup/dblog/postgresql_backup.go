@@ -42,7 +42,8 @@ func (p *postgreSQL) StartBaseBackup(ctx context.Context) (*BaseBackup, error) {
 	}
 	var begin pglogrepl.LSN
 	if err == nil {
-		settings += s.collationsLine(ctx)
+		settings += s.extensionsLine(ctx)
+		settings += s.collationsLine(ctx) // it must be the last line
 		begin, err = requestBase(ctx, s.replication)
 	}
 	if err != nil {

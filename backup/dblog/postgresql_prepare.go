@@ -141,6 +141,8 @@ func (*postgreSQL) apply(ctx context.Context, d *staged, o ReplayOptions) (warni
 		list := strings.ReplaceAll(strings.TrimSpace(string(names)), "\n", ", ")
 		warnings = append(warnings, "this host has another version of the collation, so it can miss rows and accept duplicate keys: rebuild the indexes of database "+list+" with REINDEX DATABASE")
 	}
+	live, _ := d.ReadFile(fmt.Sprintf("%s.timeline-%d", settingsFile, d.Timeline)) // a warning is not worth a failed restore
+	warnings = append(warnings, extensionWarnings(d.dataDirectory, live)...)
 	if prepared, _ := fs.ReadDir(d.FS(), "pg_twophase"); len(prepared) > 0 {
 		warnings = append(warnings, "found "+words.Count(len(prepared), "prepared transaction")+": the server needs max_prepared_transactions, and their locks stay until you end them")
 	}

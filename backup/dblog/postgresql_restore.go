@@ -32,7 +32,7 @@ import (
 func (p *postgreSQL) Restore(ctx context.Context, r Restore) (Replayed, error) {
 	return p.restore(ctx, r, func(dir dataDirectory, w *segments) (err error) {
 		live, _ := dir.ReadFile(w.formerName(settingsFile)) // a warning is not worth a failed restore
-		w.done.Warnings = collationWarnings(live)
+		w.done.Warnings = append(collationWarnings(live), extensionWarnings(dir, live)...)
 		w.done.Unmapped = unmappedOwner(p.serverUser(), w.uid, r.To)
 		w.done.Start, err = startCommand(r.To)
 		return err

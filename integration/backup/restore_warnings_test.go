@@ -76,3 +76,55 @@ func TestRestoreNamesLockedLinkedTable(t *testing.T) {
 		expect(t, p.install(c).Warnings)
 	})
 }
+
+// wantWarning fails unless a restore has a warning with a text.
+func wantWarning(t *testing.T, restore string, warnings []string, text string) {
+	t.Helper()
+	if !strings.Contains(strings.Join(warnings, "\n"), text) {
+		t.Errorf("%s: found the warnings %q, want %q", restore, warnings, text)
+	}
+}
+
+func TestRestoreNamesMissingExtension(t *testing.T) {
+	tier.Soak(t, 20*time.Second)
+	t.Parallel()
+	create := func() postgresql {
+		p := createPostgreSQL(t)
+		p.sql("CREATE EXTENSION hstore; UPDATE pg_extension SET extname = 'gone' WHERE extname = 'hstore'") // as on a host with another package
+		return p
+	}
+	b := newBackup(t)
+	b.stream(create(), true)
+	point := b.base()
+	b.wait()
+	const want = "lacks extensions that the source had (gone)"
+	wantWarning(t, "to a directory", b.restore(db.PostgreSQL, point, time.Time{}, newPostgreSQL(t).dir+"/data").Warnings, want)
+
+	source := create() // the slot of the first server is in use
+	p := newPreparation(t, db.PostgreSQL, source.dsn(), newPostgreSQL(t).server)
+	source.sql("INSERT INTO stock.t (v) VALUES (1)")
+	c := p.choose(source.moment())
+	p.stop()
+	wantWarning(t, "to a place", p.install(c).Warnings, want)
+}
+
+func TestRestoreNamesMissingPlugin(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	t.Parallel()
+	m, target, b := createMariaDB(t), newMariaDB(t), newBackup(t)
+	m.sql(documented(t, "recovery.md", "grant of mariadb-backup"))
+	m.run("sh", "-c", "mkdir plugins && cp /usr/lib/mysql/plugin/auth_ed25519.so plugins && cp /usr/lib/mysql/plugin/ha_archive.so plugins/gone.so")
+	m.restartWith("--plugin-dir="+m.dir+"/plugins", "--plugin-load-add=auth_ed25519", "--plugin-load-add=gone")
+	b.stream(m, true)
+	point := b.base()
+	p := newPreparation(t, db.MariaDB, m.dsn("pharos_backup:change-me"), target.server)
+	m.sql("INSERT INTO stock.t (v) VALUES (1)")
+	b.wait()
+	c := p.choose(m.moment())
+	p.stop()
+	const want = "lacks plugins that the source had (gone.so)"
+	_, done := b.restoreDirectory(point)
+	wantWarning(t, "to a directory", done.Warnings, want)
+	target.kill()
+	wantWarning(t, "to a place", p.install(c).Warnings, want)
+}
