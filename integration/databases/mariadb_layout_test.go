@@ -212,3 +212,31 @@ func TestMariaDBRebuildWithIndexElsewhere(t *testing.T) {
 		endsWith(index, want, m.usualFiles(logElsewhere, "log-bin-index = "+index))
 	}
 }
+
+// TestMariaDBRebuildWithoutProvider copies a server that has a plugin for compression, which the rebuilt server lacks.
+func TestMariaDBRebuildWithoutProvider(t *testing.T) {
+	tier.Soak(t, 30*time.Second)
+	m := newMariaDB(t, newNetwork(t))
+	m.create()
+	m.createAccounts()
+	// The tests have no package with such a plugin, so the copy gets the line that mariadb-backup writes for it.
+	withProvider := fmt.Sprintf(`backup() (
+  cd "$(mktemp -dp %[1]s)"
+  mariadb-backup --backup --target-dir="$PWD" -S %[1]s/city-a.sock -u root >&2
+  echo plugin_load=provider_lz4=provider_lz4 >>backup-my.cnf
+  find . -type f -printf '%%P\0' | xargs -0 mbstream -c
+)`, m.dir)
+	if _, err := m.runRebuild("remote", "10.1.0.1:3306", withProvider); err != nil {
+		t.Errorf("found %v, expected that a plugin without compressed tables is no obstacle", err)
+	}
+	m.sql("city-a", "CREATE TABLE shop.small (n INT) page_compressed = 1")
+	refused := func() {
+		t.Helper()
+		if _, err := m.runRebuild("remote", "10.1.0.1:3306", withProvider); err == nil || !strings.Contains(err.Error(), "lacks the plugin provider_lz4") {
+			t.Fatalf("found %v, expected a refusal that names the plugin", err)
+		}
+	}
+	refused()
+	m.stopRemote() // it fails unless the server still runs
+	refused()
+}
