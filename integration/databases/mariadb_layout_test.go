@@ -116,6 +116,17 @@ func (m mariadb) usualFiles(options ...string) string {
 	return "export MARIADB_HOME=" + m.dir
 }
 
+const copyBegun = "the copy has begun"
+
+// rebuildEndsWith expects a text in the error of a rebuild of remote. After its checks, that fails with copyBegun.
+func (m mariadb) rebuildEndsWith(name, want string, settings ...string) {
+	m.t.Helper()
+	settings = append(settings, "backup() { echo "+copyBegun+" >&2; return 1; }")
+	if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), want) {
+		m.t.Errorf("%s: found %v, expected %q", name, err, want)
+	}
+}
+
 // TestMariaDBRebuildWithSystemTablespaceElsewhere has a file that a copy would share with the former data.
 func TestMariaDBRebuildWithSystemTablespaceElsewhere(t *testing.T) {
 	tier.Soak(t, 15*time.Second)
@@ -124,31 +135,23 @@ func TestMariaDBRebuildWithSystemTablespaceElsewhere(t *testing.T) {
 	m.createAccounts()
 	m.moveFiles("mv remote/ibdata1 volume", "innodb-data-home-dir = "+m.dir+"/volume")
 	m.sql("remote", "SET GLOBAL read_only = 1")
-	const accepted = "the copy has begun"
-	endsWith := func(name, want string, settings ...string) {
-		t.Helper()
-		settings = append(settings, "backup() { echo "+accepted+" >&2; return 1; }")
-		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: found %v, expected %q", name, err, want)
-		}
-	}
-	endsWith("check", "innodb_data_home_dir", "set -- --check $1")
-	endsWith("rebuild", "innodb_data_home_dir")
+	m.rebuildEndsWith("check", "innodb_data_home_dir", "set -- --check $1")
+	m.rebuildEndsWith("rebuild", "innodb_data_home_dir")
 	m.run("remote", "mkdir", "seen-from-host")
-	endsWith("container", "innodb_data_home_dir", "datadir="+m.dir+"/seen-from-host")
+	m.rebuildEndsWith("container", "innodb_data_home_dir", "datadir="+m.dir+"/seen-from-host")
 	m.stopRemote()
-	endsWith("stopped server", "innodb_data_home_dir", m.usualFiles())
+	m.rebuildEndsWith("stopped server", "innodb_data_home_dir", m.usualFiles())
 
 	m.run("remote", "ln", "-s", "remote", "link")
 	for option, want := range map[string]string{
 		"innodb-log-group-home-dir = " + m.dir + "/volume":     "innodb_log_group_home_dir",
 		"loose_innodb_undo_directory = ../volume":              "innodb_undo_directory",
 		"innodb_data_file_path = one:12M;../volume/two:12M":    "innodb_data_file_path",
-		"innodb_data_file_path = one:12M;./two:12M:autoextend": accepted,
-		"innodb_undo_directory = ./":                           accepted,
-		"innodb_log_group_home_dir = " + m.dir + "/link/":      accepted,
+		"innodb_data_file_path = one:12M;./two:12M:autoextend": copyBegun,
+		"innodb_undo_directory = ./":                           copyBegun,
+		"innodb_log_group_home_dir = " + m.dir + "/link/":      copyBegun,
 	} {
-		endsWith(option, want, m.usualFiles("innodb-data-home-dir =", option))
+		m.rebuildEndsWith(option, want, m.usualFiles("innodb-data-home-dir =", option))
 	}
 }
 
@@ -189,27 +192,19 @@ func TestMariaDBRebuildWithIndexElsewhere(t *testing.T) {
 	m.createAccounts()
 	m.moveFiles("mv remote/bin.index volume/logs.index", "log-bin-index = "+m.dir+"/volume/logs.index")
 	m.sql("remote", "SET GLOBAL read_only = 1")
-	const accepted = "the copy has begun"
-	endsWith := func(name, want string, settings ...string) {
-		t.Helper()
-		settings = append(settings, "backup() { echo "+accepted+" >&2; return 1; }")
-		if _, err := m.runRebuild("remote", "10.1.0.1:3306", settings...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: found %v, expected %q", name, err, want)
-		}
-	}
-	endsWith("check", "log_bin_index", "set -- --check $1")
-	endsWith("rebuild", "log_bin_index")
+	m.rebuildEndsWith("check", "log_bin_index", "set -- --check $1")
+	m.rebuildEndsWith("rebuild", "log_bin_index")
 
 	m.stopRemote()
 	logElsewhere := "log-bin = " + m.dir + "/volume/bin"
 	for index, want := range map[string]string{
 		m.dir + "/volume/logs.index":    "log_bin_index",
 		m.dir + "/other/bin.index":      "log_bin_index",
-		m.dir + "/volume/bin.index":     accepted,
-		m.dir + "/volume/bin.log.index": accepted,
-		"logs.index":                    accepted,
+		m.dir + "/volume/bin.index":     copyBegun,
+		m.dir + "/volume/bin.log.index": copyBegun,
+		"logs.index":                    copyBegun,
 	} {
-		endsWith(index, want, m.usualFiles(logElsewhere, "log-bin-index = "+index))
+		m.rebuildEndsWith(index, want, m.usualFiles(logElsewhere, "log-bin-index = "+index))
 	}
 }
 
