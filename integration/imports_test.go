@@ -310,7 +310,7 @@ func TestGoroutinesAreSupervised(t *testing.T) {
 var drillMayUse = map[string]string{
 	"plan": "Sentences GoalText Run Request State Step StepRecord Outage Command DrillRecord DrillData DrillMachine Restore Drill Running Done DrillFailed DrillCanceled " +
 		"StepCheck StepSync StepStart StepVerify StepClean StepFence StepPromote StepRedirect StepProtect LastDrill LastPassed NameServices",
-	"replication": "Dataset DrillMark MaxRestores Location Schedule Choice Choose TimeError Prepared",
+	"replication": "Dataset DrillMark MaxRestores Location Schedule Choice Choose TimeError Prepared FirstWarnings",
 	"objects":     "ReadResult",
 	"meter":       "Progress",
 	"database":    "Engine Engines Login",
