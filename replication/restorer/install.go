@@ -26,8 +26,15 @@ func (p *place) install(ctx context.Context, at replication.RestorePlace) error 
 	}
 	p.locked(func() { p.stopped = true })
 	defer p.locked(func() { p.stopped = false })
-	if current, err := p.awaitStops(ctx); !current || err != nil {
+	current, waited, err := p.awaitStops(ctx)
+	if !current || err != nil {
 		return err
+	}
+	// The wait has no limit, so the host or an operator may have started the program again.
+	if waited {
+		if err := p.stop(ctx, at); err != nil {
+			return err
+		}
 	}
 	if err := p.swap(); err != nil {
 		return err
@@ -72,7 +79,7 @@ func (p *place) stop(ctx context.Context, at replication.RestorePlace) error {
 
 // swap puts the prepared data at the path.
 func (p *place) swap() error {
-	if err := p.checkStopped(); err != nil { // again: the wait for other places can be long
+	if err := p.checkStopped(); err != nil { // no caller may rename the folder of a running server
 		return err
 	}
 	if err := p.vacate(); err != nil {

@@ -29,6 +29,7 @@ type rig struct {
 
 	running bool     // the service
 	failing sync.Map // true for "prepare", "stop" or "start". A retry reads it after a timer, which synchronizes nothing
+	mounts  sync.Map // Destination.Mounts, by the path
 	slow    bool     // the preparation does not end
 	secrets bool     // the names beside the place have their secret
 	events  []string // operations, without those on the journal
@@ -100,7 +101,11 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 			return do("try", func() error { return nil })
 		},
 		lookPath: func(program string) (string, error) { return program, nil },
-		inspect:  func(replication.Dataset, string) replication.Destination { return replication.Destination{} },
+		inspect: func(_ replication.Dataset, path string) replication.Destination {
+			found, _ := r.mounts.Load(path)
+			mounts, _ := found.(string)
+			return replication.Destination{Mounts: mounts}
+		},
 		run: func(_ context.Context, argv []string) (string, error) {
 			return "output", do(argv[0], func() error { r.running = argv[0] == "start"; return nil })
 		},

@@ -5,14 +5,17 @@ import "context"
 // One program can use several paths. So a node stops all its places of a run before it replaces any, and replaces all
 // before it starts any. Machines take no part: the run starts them.
 
-// awaitStops waits until all places of the run are stopped. It reports whether the task still exists then.
-func (p *place) awaitStops(ctx context.Context) (current bool, _ error) {
+// awaitStops waits until all places of the run are stopped. It reports whether the task still exists then, and whether
+// any place was not stopped at first.
+func (p *place) awaitStops(ctx context.Context) (current, waited bool, _ error) {
 	run := p.journal.Run
 	err := p.r.await(ctx, func() bool {
 		current = p.journal.isFor(p.want)
-		return !current || !p.r.anyPlace(func(o *place) bool { return o.lacksData(run) && !o.stopped })
+		pending := p.r.anyPlace(func(o *place) bool { return o.lacksData(run) && !o.stopped })
+		waited = waited || pending
+		return !current || !pending
 	})
-	return current, err
+	return current, waited, err
 }
 
 // awaitSwaps waits until all places of the run have their restored data, or will not get it.

@@ -42,6 +42,44 @@ func TestPlacesOfARunAreReplacedTogether(t *testing.T) {
 	})
 }
 
+// TestProgramStartsWhileItsPlaceWaits lets the host start the program again, while the stop of another place fails.
+func TestProgramStartsWhileItsPlaceWaits(t *testing.T) {
+	for name, stopFails := range map[string]bool{"it is stopped again": false, "it can't be stopped again": true} {
+		withRig(t, func(r *rig) {
+			tasks := r.withAccounts()
+			r.failing.Store("halt", true)
+			r.start()
+			r.set(tasks...)
+			r.events = nil // the program starts now
+			r.failing.Store("stop", stopFails)
+			r.failing.Store("halt", false)
+			r.pass(time.Minute)
+			stopped, renamed := slices.Index(r.events, "stop"), slices.Index(r.events, "rename ./data ./data.before-a")
+			if stopped < 0 || stopFails != (renamed < 0) || !stopFails && renamed < stopped {
+				r.t.Errorf("%s: found %q, expected a rename only after another stop", name, r.events)
+			}
+			r.failing.Store("stop", false)
+			r.pass(time.Minute)
+			r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
+		})
+	}
+}
+
+func TestVolumeIsMountedWhileItsPlaceWaits(t *testing.T) {
+	withRig(t, func(r *rig) {
+		tasks := r.withAccounts()
+		r.failing.Store("halt", true)
+		r.start()
+		r.set(tasks...)
+		r.mounts.Store(filepath.Join(r.dir, "data"), "uploads")
+		r.failing.Store("halt", false)
+		r.pass(time.Minute)
+		if !strings.Contains(r.data(), "data=old") {
+			r.t.Errorf("the path is replaced with a volume in it: %q", r.events)
+		}
+	})
+}
+
 func TestRunEndsWhileAPlaceWaits(t *testing.T) {
 	withRig(t, func(r *rig) {
 		tasks := r.withAccounts()
