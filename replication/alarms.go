@@ -31,6 +31,7 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 	}
 	for _, s := range all {
 		add(s, "replication-foreign", s.foreignAlarm())
+		add(s, "replication-closed", s.closedAlarm())
 		add(s, "replication-suspect", s.suspectAlarm())
 		add(s, "replication-damage", s.damageAlarm())
 		add(s, "replication-missed", s.missedAlarm())
@@ -257,6 +258,22 @@ func (s Status) foreignAlarm() policy.AlarmStatus {
 		a.Effect = fmt.Sprintf("these objects are not copied, because %s is served at %s", s.Service, s.SourceSite)
 	}
 	return a
+}
+
+// closedAlarm returns the alarm about a chmod at a former source that the present source lacks, or the zero value.
+func (s Status) closedAlarm() policy.AlarmStatus {
+	if s.Closed == nil {
+		return policy.AlarmStatus{}
+	}
+	return policy.AlarmStatus{
+		Code: policy.AlarmForeignWrites, Stage: 1,
+		Fault: policy.Fault{
+			Title:  fmt.Sprintf("files of %s that chmod has closed in %s are still open in %s", s.Dataset, s.Target, s.Source),
+			Reason: fmt.Sprintf("files and folders: %d", s.Closed.Count),
+			Effect: "users keep their access to them there",
+		},
+		Remedy: fmt.Sprintf("repeat the chmod in %s; if the application needs those rights, undo it in %s instead", s.Source, s.Target),
+	}
 }
 
 // slotAlarm returns the alarm about log that a server retains because it is not stored, or the zero

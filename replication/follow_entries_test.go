@@ -175,13 +175,13 @@ func (w *town) expectMode(site string, want fs.FileMode, keys ...string) {
 	}
 }
 
-// expectForeign checks the entries at a site of which the alarm about foreign writes warns.
-func (w *town) expectForeign(site, want string) {
+// expectClosed checks the entries at a site of which the alarm about closed entries warns.
+func (w *town) expectClosed(site, want string) {
 	w.t.Helper()
 	var found []string
 	for _, s := range w.r.Status() {
-		if s.Target == site && s.foreignAlarm().Code != "" {
-			found = s.Foreign.First
+		if s.Target == site && s.closedAlarm().Code != "" {
+			found = s.Closed.First
 		}
 		if s.Condition != InSync {
 			w.t.Errorf("%s to %s: %s: %s", s.Source, s.Target, s.Condition, s.Reason)
@@ -189,6 +189,24 @@ func (w *town) expectForeign(site, want string) {
 	}
 	if got := strings.Join(found, " "); got != want {
 		w.t.Errorf("the alarm at %s is about %q, expected %q", site, got, want)
+	}
+}
+
+// expectAdviceAboutClosed checks the alarm, and the warning for a move, about the file "closed" at the former site a.
+func (w *town) expectAdviceAboutClosed() {
+	w.t.Helper()
+	all := w.r.Status()
+	alarms := Alarms(Config{}, all, nil, time.Now())
+	if len(alarms) != 1 || !strings.Contains(alarms[0].Headline(), "still open in b") || !strings.Contains(alarms[0].Remedy, "repeat the chmod in b") {
+		w.t.Errorf("found the alarms %+v, expected the exposure and its remedy", alarms)
+	}
+	for _, s := range all {
+		if doubts := s.Doubts(); (len(doubts) > 0) != (s.Target == "a") {
+			w.t.Errorf("a move to %s has the warnings %q", s.Target, doubts)
+		}
+		if s.History.Checked.Before(s.CompleteTo.Add(-time.Minute)) || s.Foreign != nil {
+			w.t.Errorf("%s counts as written by another program since %s", s.Target, s.History.Checked)
+		}
 	}
 }
 
@@ -208,7 +226,7 @@ func TestOriginalsClosedAtAFormerSiteStayClosed(t *testing.T) {
 		w.put("b", "closed/new=2")
 		returns()
 		time.Sleep(2 * twoTurns)
-		w.expectForeign("a", "* closed-file * closed/")
+		w.expectClosed("a", "* closed-file * closed/")
 		w.expectMode("a", 0o700, "closed", "closed-file")
 		w.expectMode("a", 0o755, "opened", "opened-file")
 		w.expectMode("b", 0o775, "closed")
@@ -234,7 +252,7 @@ func TestCopiesClosedAtAFormerSiteStayClosed(t *testing.T) {
 		w.chmod("r", 0o700, "folder", "file") // it has never served
 		w.put("b", "changed=22")
 		time.Sleep(twoTurns)
-		w.expectForeign("a", "* file * folder/")
+		w.expectClosed("a", "* file * folder/")
 		w.expectMode("a", 0o700, "folder", "file")
 		w.expectMode("b", 0o755, "folder", "file")
 		w.expectMode("r", 0o755, "folder", "file")
@@ -260,7 +278,8 @@ func TestFailbackToAClosedSite(t *testing.T) {
 		w.chmod("a", 0o700, "closed")
 		w.put("b", "changed=1", "deleted=1")
 		time.Sleep(twoTurns)
-		w.expectForeign("a", "* closed")
+		w.expectClosed("a", "* closed")
+		w.expectAdviceAboutClosed()
 		w.move("a")
 		w.put("a", "changed=2")
 		w.remove(t, "a", "deleted")

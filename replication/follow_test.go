@@ -105,7 +105,7 @@ func (w *town) expectAll(want string) {
 		w.expect(w.t, name, want)
 	}
 	for _, s := range w.r.Status() {
-		if s.Condition != InSync || s.Kept != nil || s.Foreign != nil {
+		if s.Condition != InSync || s.Kept != nil || s.Foreign != nil || s.Closed != nil {
 			w.t.Errorf("%s to %s: %s: %s", s.Source, s.Target, s.Condition, s.Reason)
 		}
 	}

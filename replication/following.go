@@ -52,14 +52,17 @@ func (s Status) LateFiles() (remarks []string) {
 	return remarks
 }
 
-// Doubts returns the warning for a move to a copy that the last full run could not verify, or none.
-// Other runs pass over those objects, so they are complete nevertheless.
-func (s Status) Doubts() []string {
-	if s.Unverified == nil {
-		return nil
+// Doubts returns the warnings for a move to a copy that may differ from its source although its runs are complete, or none.
+func (s Status) Doubts() (warnings []string) {
+	if s.Unverified != nil { // only full runs read those objects
+		const text = "the copy of %s in %s may differ from %s, because the last full run could not verify it (%v): keep the data of both"
+		warnings = append(warnings, fmt.Sprintf(text, s.Dataset, s.Target, s.Source, s.Unverified))
 	}
-	const text = "the copy of %s in %s may differ from %s, because the last full run could not verify it (%v): keep the data of both"
-	return []string{fmt.Sprintf(text, s.Dataset, s.Target, s.Source, s.Unverified)}
+	if s.Closed != nil {
+		const text = "chmod has closed %s of %s in %s, and the move spreads those modes to all copies: undo it there if the application needs the rights"
+		warnings = append(warnings, fmt.Sprintf(text, words.Count(s.Closed.Count, "file"), s.Dataset, s.Target))
+	}
+	return warnings
 }
 
 // FilesBehindRows describes the time span in which a failover to the target brings rows, but not their files.

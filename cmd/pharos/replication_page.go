@@ -154,6 +154,11 @@ func (p *page) replicationDetails(s replication.Status, now time.Time) {
 	if s.Kept != nil || s.Foreign != nil || s.Conflicts != nil {
 		p.linef("  They are kept. To give them up for the data of %s: pharos replication run %s --to %s --discard", s.Source, s.Dataset, s.Target)
 	}
+	if s.Closed != nil {
+		p.linef("  %s closed with chmod in %s, but still open in %s:", words.Count(s.Closed.Count, "file"), s.Target, s.Source)
+		p.samples(s.Closed.First, s.Closed.Count)
+		p.linef("  Repeat the chmod in %s. If the application needs those rights, undo it in %s instead, as --discard would.", s.Source, s.Target)
+	}
 	if len(s.Pending) > 0 {
 		p.linef("  %s pending:", words.Count(s.Overwrites+s.Deletes, "change"))
 		p.samples(s.Pending, s.Overwrites+s.Deletes)

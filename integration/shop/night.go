@@ -234,8 +234,8 @@ func (n *night) copied() error {
 	for _, v := range n.lastViews() {
 		for _, d := range v.Datasets {
 			awaits := slices.ContainsFunc(d.Awaited, func(a replication.Awaited) bool { return a.After.Before(settled) })
-			if d.Dataset == "uploads" && (d.CompleteTo.Before(settled) || awaits || d.Foreign != nil) {
-				return fmt.Errorf("%s: %s is complete to %s but for %v, with the foreign objects %v", v.Node, d.Target, d.CompleteTo, d.Awaited, d.Foreign)
+			if d.Dataset == "uploads" && (d.CompleteTo.Before(settled) || awaits || d.Foreign != nil || d.Closed != nil) {
+				return fmt.Errorf("%s: %s is complete to %s but for %v, with the foreign objects %v and the closed %v", v.Node, d.Target, d.CompleteTo, d.Awaited, d.Foreign, d.Closed)
 			}
 		}
 	}

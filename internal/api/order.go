@@ -119,7 +119,7 @@ type OrderResult struct {
 	// line then exits with status 3.
 	Partial string `json:"partial,omitempty" doc:"reason why the stored order is not in effect on all nodes yet"`
 	// Doubts do not limit the effect of the order, but the command line exits with status 3 for them too.
-	Doubts []string `json:"doubts,omitempty" doc:"warnings about the copies to which the order has moved a service, if the last full run could not verify them"`
+	Doubts []string `json:"doubts,omitempty" doc:"warnings about the copies to which the order has moved a service, if the last full run could not verify them, or chmod has closed files there"`
 }
 
 // OrderCopy reports whether a node has stored an order, and the revision that the node serves.

@@ -51,5 +51,5 @@ func (r *Pass) keepClosed(p pair) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.foreign = r.foreign.add(p)
+	r.closed = r.closed.add(p)
 }

@@ -23,6 +23,9 @@ type Findings struct {
 	// Foreign are objects that another program created or changed at the target later; nil if there are none.
 	Foreign *Kept         `json:"foreign,omitempty"`
 	History TargetHistory `json:"history,omitzero"`
+	// Closed are the entries that chmod has closed at a former source, and that are still open at the present source; nil
+	// if there are none.
+	Closed *Kept `json:"closed,omitzero"`
 	// Conflicts are the versions that lost against the serving site, as "* STORE/KEY"; nil if there are none.
 	Conflicts *Kept `json:"conflicts,omitempty"`
 	// Arrived are the files that were written at the target while it was the source, and have reached the present source
@@ -48,7 +51,7 @@ const brief = 3
 func (f Findings) Brief() Findings {
 	f.Pending = f.Pending[:min(brief, len(f.Pending))]
 	f.Kept, f.Foreign, f.Conflicts, f.Arrived = f.Kept.brief(), f.Foreign.brief(), f.Conflicts.brief(), f.Arrived.brief()
-	f.Missing, f.Special = f.Missing.brief(), f.Special.brief()
+	f.Missing, f.Special, f.Closed = f.Missing.brief(), f.Special.brief(), f.Closed.brief()
 	f.Volumes, f.Excluded = nil, nil // only runs need them
 	return f
 }

@@ -97,7 +97,7 @@ func TestClosedEntriesOfAFormerSourceAreKept(t *testing.T) {
 
 	for range 2 {
 		m.mustRun()
-		if kept := m.findings.Foreign; kept == nil || kept.Count != 2 {
+		if kept := m.findings.Closed; kept == nil || kept.Count != 2 {
 			t.Fatalf("the run has kept %+v, expected the file and the folder", kept)
 		}
 	}

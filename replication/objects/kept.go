@@ -185,6 +185,8 @@ func (r *Pass) keptRemark() string {
 		return fmt.Sprintf("kept objects that the target had before the first run: %d", r.kept.Count)
 	case r.lost != nil:
 		return fmt.Sprintf("kept versions that lost a conflict: %d", r.lost.Count)
+	case r.closed != nil:
+		return fmt.Sprintf("files and folders that are closed at the target, but still open at the source: %d", r.closed.Count)
 	case r.sources == 0:
 		return "source is empty" // perhaps its folder is misspelled
 	}
@@ -197,6 +199,9 @@ func (r *Pass) Finish(s *Findings, err error) {
 	allExamined := err == nil || r.scanned && !r.opts.Discard
 	if r.foreign != nil || allExamined {
 		s.Foreign = r.foreign
+	}
+	if r.closed != nil || allExamined {
+		s.Closed = r.closed
 	}
 	if r.kept != nil || err == nil {
 		s.Kept = r.kept

@@ -111,6 +111,7 @@ type Pass struct {
 	unverified  *Failed            // see Result.Unverified
 	kept        *Kept              // see Findings.Kept
 	foreign     *Kept              // see Findings.Foreign
+	closed      *Kept              // see Findings.Closed
 	undone      *Kept              // objects whose metadata is replaced, although the target is younger than the source
 	conflicts   int                // objects in foreign that the source has too
 	keptOld     bool               // an object from before the store was a target is kept
