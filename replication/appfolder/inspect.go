@@ -200,8 +200,8 @@ func (in *inspection) note(parent *os.File, path string, e fs.FileInfo) {
 		in.Special.add(path)
 		return
 	}
-	in.noteACL(parent, path)
 	owner := ownerOf(e)
+	in.noteACL(parent, path, owner)
 	if owner != in.owner {
 		in.OtherOwners.add(path)
 	}
@@ -224,7 +224,7 @@ func (in *inspection) note(parent *os.File, path string, e fs.FileInfo) {
 }
 
 // noteACL notes an entry of an open folder if its copy would lose rights with its ACL.
-func (in *inspection) noteACL(parent *os.File, path string) {
+func (in *inspection) noteACL(parent *os.File, path string, owner int) {
 	fd, err := unix.Openat(int(parent.Fd()), filepath.Base(path), unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return
@@ -236,8 +236,9 @@ func (in *inspection) noteACL(parent *os.File, path string) {
 		return
 	}
 	in.OtherACLs.add(path)
+	writerNeedsACL := isForeign(owner) && owner != in.owner && store.HasDefaultACL(in.top)
 	// Otherwise the application owns the copies, and needs no ACL.
-	neededByUsers := in.shared || loss.Windows
+	neededByUsers := in.shared || loss.Windows || writerNeedsACL
 	if neededByUsers && in.OwnACL == "" {
 		in.OwnACL = path
 	}

@@ -36,13 +36,9 @@ func (all States) shareGroup(s State) bool {
 func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 	chown := func(user string) string { return fmt.Sprintf("run chown -R %s: %s on %s", user, s.Path, s.Node) }
 	mixed, severalUsers := all.find(s.Dataset, func(o State) bool { return len(o.Users) > 0 })
-	restricted, ownACLs := all.find(s.Dataset, func(o State) bool { return o.OwnACL != "" })
 	switch application := all.application(s.Dataset); {
 	case s.Refused != nil:
 		return words.NewObstacle(s.Node+" has "+s.Refused.Cause(), s.Refused.Remedy()), true
-	case ownACLs:
-		cause := fmt.Sprintf("%s on %s has files whose ACLs are not copied, such as %q, so users would lose their access", restricted.Path, restricted.Node, restricted.OwnACL)
-		return words.NewObstacle(cause, "use recovery points with places, or give all files the group and the default ACL of the top folder"), true
 	case severalUsers: // chown would give one of them the files of the others
 		cause := fmt.Sprintf("%s on %s has files of several users, such as %s, but all their copies get one owner", mixed.Path, mixed.Node, words.And(mixed.Users))
 		return words.NewObstacle(cause, "make the folder of each user a dataset of its own, or let one user write all files"), true
@@ -57,7 +53,19 @@ func (all States) Obstacle(s State) (_ words.Obstacle, found bool) {
 		cause := fmt.Sprintf("%s on %s has copies that do not belong to %s, such as %q", s.Path, s.Node, s.Owner, s.Withheld)
 		return words.NewObstacle(cause, chown(s.Owner)), true
 	}
-	return words.Obstacle{}, false
+	return all.aclObstacle(s.Dataset) // last: it concerns some files, and a wrong owner concerns all
+}
+
+// aclObstacle returns the obstacle of a dataset whose copies lose rights with their ACLs, if there is any.
+func (all States) aclObstacle(dataset string) (_ words.Obstacle, found bool) {
+	s, found := all.find(dataset, func(o State) bool { return o.OwnACL != "" })
+	if !found {
+		return words.Obstacle{}, false
+	}
+	cause := fmt.Sprintf("%s on %s has files whose ACLs are not copied, such as %q, so users would lose their access", s.Path, s.Node, s.OwnACL)
+	const remedy = "give all files the group and the default ACL of the top folder, and run chmod g+s on all folders at each site; " +
+		"or use recovery points with places"
+	return words.NewObstacle(cause, remedy), true
 }
 
 // Obstacles returns the obstacles to moving a dataset between two sites.

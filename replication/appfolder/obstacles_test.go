@@ -30,6 +30,9 @@ func TestObstacles(t *testing.T) {
 		{"the folder of the node", wiki, State{Owner: "pharos", GivesAway: true}, "run chown -R www-data: /srv/images on b"},
 		{"the folder of root", State{Owner: "root", Application: "www-data"}, State{Owner: "root"}, "belongs to root"},
 		{"several users", State{Owner: "root", Application: "ann", Users: []string{"ann", "bob"}}, State{Owner: "root"}, "a dataset of its own"},
+		{"an ACL", State{Owner: "pharos", OwnACL: "f"}, State{Owner: "pharos"}, "ACLs are not copied"},
+		{"an ACL in a shared folder", State{Group: "ACL", OwnACL: "f"}, State{Group: "ACL"}, "ACLs are not copied"},
+		{"an ACL, and the folder of root", State{Owner: "root", Application: "www-data", OwnACL: "f"}, State{Owner: "root"}, "belongs to root"},
 		{"no capabilities", wiki, State{Owner: "www-data", Foreign: true}, "pharos systemd"},
 		{"a refused link", wiki, State{Refused: &safepath.LinkError{Link: "/srv/images", Target: "/etc", Placer: "www-data", Owner: "root"}}, "refused the link /srv/images"},
 		{"earlier copies", wiki, State{Owner: "www-data", Foreign: true, GivesAway: true, Withheld: "3"}, `such as "3"`},
@@ -113,6 +116,32 @@ func TestACLsThatCopiesLose(t *testing.T) {
 		found := States{source, target}.Obstacles("share", "city-a", "city-b")
 		if got := len(found) > 0; got != tc.want || err != nil {
 			t.Errorf("%s: found %v (%v), expected an obstacle: %t", tc.name, found, err, tc.want)
+		}
+	}
+}
+
+// TestDefaultACLWithoutSetgid lets the user 61 write to a folder of the user 50 through a default ACL, as is usual for PHP.
+func TestDefaultACLWithoutSetgid(t *testing.T) {
+	tier.System(t)
+	for _, tc := range []struct {
+		name, script string
+		want         bool
+	}{
+		{"it writes to the top folder", "chmod 770 .", true},
+		{"it writes only to a subfolder", "chmod 750 .", true},
+		{"after the remedy", "chmod 770 .; chmod g+s . uploads", false},
+	} {
+		const upload = "setpriv --reuid 61 --regid 61 --clear-groups touch new"
+		cmd := exec.Command("sh", "-ec", "mkdir uploads; chown -R 50:50 .; "+tc.script+"; cd uploads; "+upload)
+		cmd.Dir = t.TempDir()
+		storetest.SetACL(t, cmd.Dir, "default u::7 u:61:7 g::5 m::7 o::0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", tc.name, err, out)
+		}
+		s, _, err := Inspect(t.Context(), Folder{Path: cmd.Dir}, inspectedEntries)
+		o, found := States{s}.Obstacle(s)
+		if err != nil || found != tc.want || found && !strings.Contains(o.Next(), "chmod g+s") {
+			t.Errorf("%s: found %q (%v), expected an obstacle that names chmod g+s: %t", tc.name, o, err, tc.want)
 		}
 	}
 }
