@@ -191,7 +191,7 @@ func (d Dataset) hidden(ctx context.Context, target Location, search depth) (_ *
 		index, data, err = i.find(ctx)
 	}
 	if err != nil && i.Bucket != nil && !target.locked() {
-		if on, failed := i.Bucket.Versioned(ctx); errors.Is(err, store.ErrCredentials) || failed == nil && !on {
+		if on, failed := i.Bucket.KeepsVersions(ctx); errors.Is(err, store.ErrCredentials) || failed == nil && !on {
 			err = fmt.Errorf("%w: %w", store.ErrNoVersions, err)
 		}
 	}

@@ -4,6 +4,9 @@ package replication
 
 import (
 	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -228,6 +231,32 @@ func TestFailingListingRaisesAlarm(t *testing.T) {
 		s.Versions.Listed = now.Add(-age)
 		if s.copyAlarm(Dataset{}, now).Code != want {
 			t.Errorf("after %s, found %+v, expected %q", age, s.copyAlarm(Dataset{}, now), want)
+		}
+	}
+}
+
+// TestFailedSearchInAPartlyVersionedBucket has the answers of a MinIO whose listing of versions fails.
+func TestFailedSearchInAPartlyVersionedBucket(t *testing.T) {
+	const enabled = "<Status>Enabled</Status>"
+	for versioning, reported := range map[string]bool{"": false, enabled: true, enabled + "<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes>": true} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !r.URL.Query().Has("versioning") {
+				w.WriteHeader(http.StatusBadRequest)
+				return
+			}
+			_, _ = io.WriteString(w, "<VersioningConfiguration>"+versioning+"</VersioningConfiguration>")
+		}))
+		t.Cleanup(server.Close)
+		credentials := filepath.Join(t.TempDir(), "credentials")
+		if err := os.WriteFile(credentials, []byte("[default]\naws_access_key_id = key\naws_secret_access_key = secret\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r, _ := newPointRig(t)
+		bucket := store.S3{Endpoint: server.URL, Bucket: "vault", Region: "us-east-1", CredentialsFile: credentials}
+		r.target = Location{Name: "vault", Settings: Settings{S3: bucket}, Prefix: "vms/"}
+		r.dataset.Targets = []Location{r.target}
+		if err := r.checkVersions(t.Context(), everything); (err != nil) != reported {
+			t.Errorf("with %q, found %v, expected an error: %t", versioning, err, reported)
 		}
 	}
 }

@@ -487,13 +487,23 @@ func (b *bucket) PartSize(ctx context.Context, key string) (int64, error) {
 }
 
 func (b *bucket) Versioned(ctx context.Context) (bool, error) {
+	v, err := b.versioning(ctx)
+	// MinIO can exclude folders, whose overwritten and deleted objects are then gone.
+	return v.Enabled() && len(v.ExcludedPrefixes) == 0, err
+}
+
+func (b *bucket) KeepsVersions(ctx context.Context) (bool, error) {
+	v, err := b.versioning(ctx)
+	return v.Enabled(), err
+}
+
+// versioning returns the zero value if the server has no versioning.
+func (b *bucket) versioning(ctx context.Context) (minio.BucketVersioningConfiguration, error) {
 	v, err := b.core.GetBucketVersioning(ctx, b.name)
 	if notImplemented(err) {
-		return false, nil
+		return minio.BucketVersioningConfiguration{}, nil
 	}
-	// MinIO can exclude folders, whose overwritten and deleted objects are then gone.
-	everywhere := v.Enabled() && len(v.ExcludedPrefixes) == 0
-	return everywhere, b.wrap("read the versioning of", "", err)
+	return v, b.wrap("read the versioning of", "", err)
 }
 
 // notImplemented reports whether a server does not support a request or one of its headers.

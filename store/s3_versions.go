@@ -49,6 +49,8 @@ var ErrUnreadable = errors.New("the store rejects the request for this version")
 type Versioner interface {
 	Store
 	Locker
+	// KeepsVersions reports whether the versioning is enabled. Unlike Versioned, it ignores excluded folders.
+	KeepsVersions(ctx context.Context) (bool, error)
 	// Histories is List for all versions. It ends after an error.
 	Histories(ctx context.Context, prefix, after string) iter.Seq2[History, error]
 	StatVersion(ctx context.Context, v Version) (Object, error)
