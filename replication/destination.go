@@ -190,7 +190,7 @@ func (t Destination) Obstacles(c Choice) (all []words.Obstacle) {
 	// Not vital: in an emergency, the files matter more.
 	add(slices.Contains(strings.Fields(c.Privileged), backup.WindowsACL), false,
 		"the node can't restore the Windows ACLs in "+backup.WindowsACL+", so Samba would allow some access that they deny",
-		"restore with 'pharos restore "+c.Dataset+" --to DIR' as root, or let Samba keep them in user.NTACL")
+		"let Samba keep them in user.NTACL, move the attribute of each file to that name, and make a new recovery point")
 	add(c.ServerNeeds != "", true, "the dump needs a server with "+c.ServerNeeds, "restore it into such a server with --dsn-file, or back up with mariadb-backup")
 	if t.Server != nil {
 		// Not vital: the restore itself needs only the file, not the options.

@@ -119,3 +119,11 @@ func TestAttributesThatNodesCannotSet(t *testing.T) {
 		t.Errorf("found the warnings %q, expected only trusted.x", found)
 	}
 }
+
+// TestRemedyForWindowsACLs expects the step that lifts the obstacle: it depends on the recovery point alone.
+func TestRemedyForWindowsACLs(t *testing.T) {
+	found := Destination{}.Obstacles(Choice{Dataset: "share", Privileged: backup.WindowsACL})
+	if len(found) != 1 || !strings.Contains(found[0].Next(), "make a new recovery point") {
+		t.Errorf("found %v, expected the advice to make a new recovery point", found)
+	}
+}
