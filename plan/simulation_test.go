@@ -323,8 +323,9 @@ func (w *world) repeat(ctx context.Context, r *Runner, run Run) Run {
 	if err == nil {
 		return again
 	}
+	arrived := strings.Contains(err.Error(), "already runs at "+string(run.To))
 	w.locked(func() {
-		if w.sites[run.To].Writable() {
+		if arrived && w.sites[run.To].Writable() {
 			w.repair()
 		}
 	})
