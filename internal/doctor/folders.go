@@ -23,11 +23,24 @@ func (d *doctor) folders() {
 			if state.Group != "" || len(state.Users) > 0 {
 				omitted.OtherOwners = appfolder.Sample{}
 			}
-			findings := append([]Finding{d.usability(state)}, omissions(omitted, state.Owner)...)
-			if err != nil {
-				findings = append(findings, notTested("not all of its files were read in time", "raise --timeout"))
+			return append([]Finding{d.usability(state)}, omissions(omitted, state.Owner, err)...)
+		})
+	}
+}
+
+// sourceACLs warns of the ACLs in the sources of copies that folders leaves out, because no service or plan uses them.
+func (d *doctor) sourceACLs() {
+	for _, ds := range d.datasets() {
+		path := d.Settings.Replication.LocalDirectory(ds.Source)
+		if ds.Points != nil || path == "" || d.hasApplicationFolder(ds.Source) {
+			continue
+		}
+		d.startAll("folder of "+ds.Name, func(ctx context.Context) []Finding {
+			state, omitted, err := appfolder.Inspect(ctx, appfolder.Folder{Path: path}, math.MaxInt)
+			if err != nil && ctx.Err() == nil {
+				return nil // the test of the source reports it
 			}
-			return findings
+			return omissions(appfolder.Omissions{OtherACLs: omitted.OtherACLs}, state.Owner, err)
 		})
 	}
 }
@@ -49,7 +62,8 @@ func (d *doctor) usability(s appfolder.State) Finding {
 	return passed("copies in %s belong to %s", s.Path, s.Owner)
 }
 
-func omissions(o appfolder.Omissions, owner string) (findings []Finding) {
+// omissions returns the warnings of an inspection. interrupted is its error, or nil if it has read all files.
+func omissions(o appfolder.Omissions, owner string, interrupted error) (findings []Finding) {
 	warn := func(s appfolder.Sample, noun, effect, remedy string) {
 		if s.Count > 0 {
 			text := fmt.Sprintf("it has %s, such as %s: %s", words.Count(s.Count, noun), words.And(s.First), effect)
@@ -59,7 +73,10 @@ func omissions(o appfolder.Omissions, owner string) (findings []Finding) {
 	warn(o.Special, "special file", "a copy leaves them out", "create them at each site, if the application needs them")
 	warn(o.OtherOwners, "file", "they do not belong to "+owner+", but their copies get the owner of the top folder",
 		"give them to "+owner+", unless their owner does not matter")
-	warn(o.OtherACLs, "file", "their ACLs are not copied, so some users lose their access to the copies",
-		"use recovery points with places, unless only "+owner+" needs them")
+	warn(o.OtherACLs, "file", "their ACLs are not copied, so some users lose their access to the copies, and older copies may be more open than their source",
+		"close those copies with chmod go=, and use recovery points with places if other users than the owner need the files")
+	if interrupted != nil {
+		findings = append(findings, notTested("not all of its files were read in time", "raise --timeout"))
+	}
 	return findings
 }

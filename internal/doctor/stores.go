@@ -79,6 +79,7 @@ func (d *doctor) stores() {
 		d.start(l.Name, func(ctx context.Context) Finding { return d.write(ctx, l, unpinned[l.Name]) })
 	}
 	d.folders()
+	d.sourceACLs()
 	d.contents()
 }
 
