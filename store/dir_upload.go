@@ -130,7 +130,8 @@ func (d *directory) putPart(u Upload, p Part, body io.Reader) (Part, error) {
 	}
 	sum := md5.New()
 	n, err := copySparse(f, p.Offset, io.TeeReader(body, sum))
-	err = errors.Join(err, f.Close())
+	// The file that marks the part must not reach the disk first: the next run would skip the lost data.
+	err = errors.Join(err, f.Sync(), f.Close())
 	etag := hex.EncodeToString(sum.Sum(nil))
 	switch {
 	case err != nil:

@@ -101,7 +101,7 @@ type file struct {
 	record record
 }
 
-// seal gives a complete file its time and its header, and makes its record.
+// seal gives a complete file its time and its header, makes its record, and writes it to the disk.
 func (d *directory) seal(f *file, etag string, header map[string]string) error {
 	now := time.Now()
 	entry, hasEntry := d.entryIn(header)
@@ -128,7 +128,12 @@ func (d *directory) seal(f *file, etag string, header map[string]string) error {
 		f.record.written = now.UnixNano()
 		f.record.wanted = entry.Mode.Perm()
 	}
-	return setHeader(f.File, header)
+	if err := setHeader(f.File, header); err != nil {
+		return err
+	}
+	// A name can reach the disk long before the content. After a loss of power, the empty file
+	// would look like a write of the application. No lock is held here, so writers share their waits.
+	return f.Sync()
 }
 
 // publish gives a sealed file its folders, its owner, its mode and its key, under the condition of Write.If.

@@ -202,6 +202,6 @@ type Store interface {
 	PartSize(ctx context.Context, key string) (int64, error)
 	// Versioned reports whether all overwritten and deleted objects stay available in the store itself.
 	Versioned(ctx context.Context) (bool, error)
-	// Sync returns when all finished writes survive a power failure.
+	// Sync returns when all finished writes survive a power failure. Before that, a write can be lost, but only as a whole.
 	Sync(ctx context.Context) error
 }
