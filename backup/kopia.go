@@ -256,6 +256,8 @@ type note struct {
 	Dependencies []Dependency `json:"dependencies,omitempty"`
 	// Volumes are the first folders of the source at which a file system was mounted.
 	Volumes []string `json:"volumes,omitzero"`
+	// EmptySubvolumes are the first folders of the source that are empty because a snapshot of Btrfs omits their files.
+	EmptySubvolumes []string `json:"empty_subvolumes,omitzero"`
 	// Position is that in the log of a database from which a restore needs it.
 	Position string `json:"position,omitempty"`
 	// EndPosition is that up to which a restore needs the log.
@@ -445,6 +447,7 @@ func (r *Repository) Backup(ctx context.Context, from Source, all bool, progress
 			p.Format, p.Machine, p.Holes = machineFormat, files.machine, files.machine.holes()
 		}
 		p.Dependencies, p.Volumes = files.images.dependencies(points), files.firstVolumes()
+		p.EmptySubvolumes = files.firstEmptySubvolumes()
 		if err := r.follow(ctx, &p, points, from); err != nil {
 			return err
 		}

@@ -49,9 +49,10 @@ type reading struct {
 	needs    needs
 	machine  *MachineNote // after a machine is stored
 
-	mu      sync.Mutex // guards changed and volumes
-	changed []string   // files that changed while they were read, see note
-	volumes []string   // mount points below the top folder, see note
+	mu              sync.Mutex // guards the fields below
+	changed         []string   // files that changed while they were read, see note
+	volumes         []string   // mount points below the top folder, see note
+	emptySubvolumes []string   // see note
 }
 
 // store stores the source and returns its top folder. Unless all is true, it does not read the files that have not changed
@@ -216,6 +217,7 @@ func (r *reading) entry(ctx context.Context, folder handle, at string, before fi
 		err = r.failed(at, err)
 	case f.mode.IsDir():
 		r.noteVolume(h, at)
+		r.noteEmptySubvolume(h, f)
 		f, err = r.folder(ctx, h, f, before)
 	default:
 		if f, err = r.file(ctx, h, f, before); err != nil {

@@ -151,6 +151,9 @@ func pointWarning(p backup.Point, label string) string {
 	if text := p.DependencyText(); text != "" {
 		all = append(all, label+text)
 	}
+	if text := p.SubvolumeText(); text != "" {
+		all = append(all, label+text)
+	}
 	if p.ServerNeeds != "" {
 		all = append(all, label+"only --dsn-file can restore this dump, into a server with "+p.ServerNeeds)
 	}

@@ -155,6 +155,8 @@ func (p *page) points(found replication.Restorable, now time.Time) {
 			state = cs(yellow, "inconsistent: "+one.Inconsistency("meanwhile"))
 		case len(one.Dependencies) > 0:
 			state = cs(yellow, one.DependencyText())
+		case len(one.EmptySubvolumes) > 0:
+			state = cs(yellow, one.SubvolumeText())
 		case one.Verified:
 			state = cs(green, "verified")
 		case isOfLateCopy(one) || one.LagUnknown:

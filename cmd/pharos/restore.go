@@ -246,6 +246,9 @@ func (a *app) warnOfPoint(p backup.Point, earlier []backup.Point) {
 	if text := replication.EncryptionWarning(p); text != "" {
 		a.errPage().linef("Warning: %s.", safe(text))
 	}
+	if text := p.SubvolumeText(); text != "" {
+		a.errPage().linef("Warning: %s.", safe(text))
+	}
 	for _, d := range p.Dependencies {
 		a.errPage().linef("Warning: the image %s needs %q, which is not in this recovery point.", safe(d.Image), d.Needs)
 	}

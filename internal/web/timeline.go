@@ -48,6 +48,8 @@ func pointState(p backup.Point, now time.Time) (string, policy.Severity) {
 		return "inconsistent: " + p.Inconsistency("meanwhile"), policy.Warning
 	case len(p.Dependencies) > 0:
 		return p.DependencyText(), policy.Warning
+	case len(p.EmptySubvolumes) > 0:
+		return p.SubvolumeText(), policy.Warning
 	case p.Machine != nil && p.Machine.Consistency == backup.CrashConsistent:
 		return replication.ConsistencyText(p.Machine.MachineState), policy.Warning
 	case p.Verified:
