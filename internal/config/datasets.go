@@ -76,6 +76,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 // patterns reads a list of patterns as in .gitignore.
 func (r *settingsReader) patterns(dst *exclude.Patterns) decodeFunc {
 	return func(n *yamlNode) {
+		var nodes []*yamlNode // of the valid patterns
 		r.eachItem(n, "patterns", true, r.withText(func(v *yamlNode, line string) {
 			p, err := exclude.Parse(line)
 			if err != nil {
@@ -83,7 +84,13 @@ func (r *settingsReader) patterns(dst *exclude.Patterns) decodeFunc {
 				return
 			}
 			*dst = append(*dst, p)
+			nodes = append(nodes, v)
 		}))
+		for i, v := range nodes {
+			if err := dst.Ineffective(i); err != nil {
+				r.warnf(v, "%v", err)
+			}
+		}
 	}
 }
 

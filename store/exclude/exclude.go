@@ -79,13 +79,19 @@ func (p *Pattern) UnmarshalText(line []byte) (err error) {
 
 // Match reports whether an entry is excluded, given that its folder is not. The key of a folder ends with "/".
 func (all Patterns) Match(key string) bool {
+	_, found := all.excluding(key)
+	return found
+}
+
+// excluding is Match, and also returns the pattern that decides.
+func (all Patterns) excluding(key string) (_ Pattern, found bool) {
 	path, isFolder := strings.CutSuffix(key, "/")
 	for _, p := range slices.Backward(all) {
 		if (isFolder || !p.onlyFolders) && doublestar.MatchUnvalidated(p.glob, path) {
-			return !p.includes
+			return p, !p.includes
 		}
 	}
-	return false
+	return Pattern{}, false
 }
 
 // MayInclude reports whether the patterns may let an entry through that former ones have excluded.
