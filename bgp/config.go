@@ -78,4 +78,7 @@ const (
 type Route struct {
 	VIP   netip.Addr
 	State State
+	// Working is the number of services that still work on a VIP with low preference. Among such
+	// routes, the routers prefer the highest number.
+	Working int
 }

@@ -19,7 +19,8 @@ import (
 )
 
 // Attributes of a route with low preference. Some networks compare only the MED or only the AS
-// path, and some routers act on the community GRACEFUL_SHUTDOWN (RFC 8326).
+// path, and some routers act on the community GRACEFUL_SHUTDOWN (RFC 8326). Each service that
+// still works lowers the MED by 1.
 const (
 	lowPreferenceMED      = 1000
 	lowPreferencePrepends = 3
@@ -180,7 +181,7 @@ func newPath(r Route, asn uint32) (*apiutil.Path, error) {
 	if r.State == LowPreference {
 		prepends := slices.Repeat([]uint32{asn}, lowPreferencePrepends)
 		path.Attrs = append(path.Attrs,
-			packet.NewPathAttributeMultiExitDisc(lowPreferenceMED),
+			packet.NewPathAttributeMultiExitDisc(uint32(max(lowPreferenceMED-r.Working, 1))),
 			packet.NewPathAttributeAsPath([]packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, prepends)}),
 			packet.NewPathAttributeCommunities([]uint32{gracefulShutdown}))
 	} else {

@@ -56,7 +56,8 @@ func (s *Speaker) Set(routes []Route) {
 		if s.vips[r.VIP] == nil {
 			s.vips[r.VIP] = &vip{since: time.Now()}
 		}
-		s.vips[r.VIP].listed, s.vips[r.VIP].wanted = true, r.State
+		v := s.vips[r.VIP]
+		v.listed, v.wanted, v.working = true, r.State, r.Working
 	}
 	s.wake()
 }
@@ -187,8 +188,9 @@ func (s *Speaker) reconcile(now time.Time) time.Time {
 		v.missing = missing[address]
 		state, until := v.next(now)
 		wait(until)
-		if state != v.state {
-			changes = append(changes, Route{address, state})
+		route := v.route(address, state)
+		if state != v.state || route.Working != v.sentWorking {
+			changes = append(changes, route)
 		}
 	}
 	if len(changes) > 0 {
@@ -206,6 +208,7 @@ func (s *Speaker) send(changes []Route, now time.Time) {
 	}
 	for _, r := range changes {
 		s.vips[r.VIP].change(r.State, now)
+		s.vips[r.VIP].sentWorking = r.Working
 		s.log.Info("BGP route changed", "vip", r.VIP, "state", r.State.String())
 	}
 }

@@ -1,6 +1,9 @@
 package bgp
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // settle is the time that core routers get to act on a change before the next step of a withdrawal.
 const settle = time.Second
@@ -12,6 +15,18 @@ type vip struct {
 	state   State     // of the route that the peers have
 	since   time.Time // of the last change of state
 	missing error     // reason why the address is not on the host; nil if it is
+
+	working, sentWorking int // Route.Working: as wanted, and as the peers have it
+}
+
+// route returns the route that the VIP must have in a state. Only a low preference that is no step
+// of a withdrawal has a rank.
+func (v *vip) route(address netip.Addr, state State) Route {
+	r := Route{VIP: address, State: state}
+	if state == LowPreference && v.wanted == LowPreference {
+		r.Working = v.working
+	}
+	return r
 }
 
 // next returns the state that the route must have now, and the time at which to ask again; zero if

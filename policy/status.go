@@ -28,6 +28,7 @@ type Status struct {
 	Gates     []GateStatus      `json:"gates"`
 	Suspended []SuspendedStatus `json:"suspended"`
 	Stray     []StrayStatus     `json:"stray,omitzero"`
+	Misrouted []Misrouted       `json:"misrouted,omitzero"`
 	Conflicts []ConflictStatus  `json:"conflicts"`
 	Acks      []AckStatus       `json:"acks"`
 	// ClockDoubt is the reason why the node deletes and expires nothing by age; "" if it does.

@@ -58,3 +58,12 @@ type NodeRoute struct {
 	Node    NodeID     `json:"node"`
 	RouteStatus
 }
+
+// Misrouted is a service whose clients can reach a node that does not serve them, because the other
+// services of its VIP use the same route.
+type Misrouted struct {
+	Service ServiceID  `json:"service"`
+	VIP     netip.Addr `json:"vip"`
+	Node    NodeID     `json:"node"`
+	Reason  string     `json:"reason" doc:"why the node does not serve it"`
+}

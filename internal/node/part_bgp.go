@@ -306,9 +306,25 @@ func (a *announcer) decide(now time.Time) time.Time {
 		}
 		routes[i].VIP = v.Address
 		routes[i].State, a.reasons[v.Address] = decide.Route(v, checks[v.Address])
+		routes[i].Working = a.workingServices(v)
 	}
 	a.speaker.Set(routes)
 	return next
+}
+
+// workingServices returns the number of services that pass their check on a VIP. It is 0 if other
+// sites must be preferred whatever the checks say. The caller must hold mu.
+func (a *announcer) workingServices(v policy.VIP) (count int) {
+	if v.LowPreference != "" {
+		return 0
+	}
+	for _, service := range a.services[v.Address] {
+		c := a.checkOf[decide.ServiceVIP{Service: service, Address: v.Address}]
+		if c != nil && c.Health == policy.Up {
+			count++
+		}
+	}
+	return count
 }
 
 // routes is the section of this part in node reports: the state of each VIP.

@@ -20,7 +20,7 @@ func (v *view) problems(reports []NodeReport) []Problem {
 	list := slices.Concat(
 		v.waitingNodes(), v.downServices(), v.lostQuorum(), v.lostSites(), sites, v.redundancyProblem(failed, faults), v.standbyProblem(failed), v.manualReturns(),
 		v.returnsAfterCopies(), v.ipv6Problem(), v.cutProblems(reports),
-		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), v.keptRoutes(), v.differentAnswers(), faults,
+		v.orderProblems(), v.conflictProblems(), v.nodeProblems(), v.keptRoutes(), v.misrouted(), v.differentAnswers(), faults,
 	)
 	for i := range list {
 		v.addCommand(&list[i])

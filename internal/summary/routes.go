@@ -84,3 +84,18 @@ func (v *view) routesWarning(at func(policy.SiteID) bool) string {
 	}
 	return fmt.Sprintf("%s may still announce shared VIPs: if clients fail, check the routers.", words.And(nodes))
 }
+
+// misrouted reports the services whose clients follow the route of other services to the wrong node.
+func (v *view) misrouted() (list []Problem) {
+	for _, m := range v.Misrouted {
+		list = append(list, Problem{
+			Code: policy.AlarmVIPLowPreference, Cause: fmt.Sprintf("misrouted/%s/%s/%s", m.Service, m.Node, m.VIP), Severity: policy.Warning,
+			Fault:       policy.Fault{Title: fmt.Sprintf("clients of %s can still reach %s", m.Service, m.Node), Reason: m.Reason},
+			Advice:      fmt.Sprintf("All services of %s use the same route. Drain that node once another serves them all, or give %s a VIP of its own.", m.VIP, m.Service),
+			Command:     "pharos bgp",
+			Node:        m.Node,
+			Provisional: true, // the other services of its site may follow
+		})
+	}
+	return list
+}

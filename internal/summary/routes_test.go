@@ -1,6 +1,7 @@
 package summary
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -105,5 +106,14 @@ func TestKeptRoutesAreAProblem(t *testing.T) {
 		if found := slices.ContainsFunc(list, func(p Problem) bool { return p.Cause == "unreachable/edge-a2" }); found != c.want {
 			t.Errorf("%s: found %+v, expected the problem: %t", name, list, c.want)
 		}
+	}
+}
+
+func TestMisroutedClientsAreAProblem(t *testing.T) {
+	st := threeSites(1)
+	st.Misrouted = []policy.Misrouted{{Service: "shop", VIP: netip.MustParseAddr("203.0.113.30"), Node: "edge-a", Reason: "drained in city-a"}}
+	list := New(st, nil).Problems
+	if len(list) != 1 || list[0].Title != "clients of shop can still reach edge-a" || list[0].Reason != "drained in city-a" {
+		t.Errorf("found %+v", list)
 	}
 }

@@ -27,7 +27,7 @@ import (
 //	fail TARGET|* [how] [NODE...] · heal TARGET|* [NODE...]
 //	routed NODE [VIP...]            the node has routes to exactly these VIPs
 //	failing NODE [SERVICE=VIP...]   exactly these checks fail on its host
-//	stopping NODE · handover NODE · routes NODE
+//	stopping NODE · handover NODE · routes NODE · misrouted NODE
 //	quiet · verbose                 hide or show the changes
 //	endpoints NODE                  the health of each endpoint
 //	clock NODE DURATION
@@ -136,7 +136,7 @@ func (s *tale) command(f []string) {
 		s.network(f)
 	case "fail", "heal":
 		s.damage(f)
-	case "routed", "failing", "stopping", "handover", "routes", "sharing", "endpoints":
+	case "routed", "failing", "stopping", "handover", "routes", "sharing", "misrouted", "endpoints":
 		s.routing(f[0], s.members(f[1:2])[0], f[2:])
 	case "quiet", "verbose":
 		s.m.quiet = f[0] == "quiet"
@@ -191,6 +191,10 @@ func (s *tale) routing(command string, n *member, vips []string) {
 			if m.MayShareVIP {
 				s.say("  %s may share a VIP", m.Node)
 			}
+		}
+	case "misrouted":
+		for _, m := range n.s.Status(s.m.now).Misrouted {
+			s.say("  %s at %s reaches %s: %s", m.Service, m.VIP, m.Node, m.Reason)
 		}
 	case "endpoints":
 		for _, svc := range n.s.Status(s.m.now).Services {

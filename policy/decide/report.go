@@ -20,7 +20,7 @@ func (s *State) Status(now time.Time) policy.Status {
 		Revision: s.rev.Number, Digest: hex.EncodeToString(s.rev.Digest[:]), Made: s.rev.Made,
 		Isolated: s.isolationText(), IsolatedSince: s.isolatedSince, WaitingForPeers: s.WaitingForPeers(),
 		Quorum: s.quorumText(now), HasQuorum: s.quorum, Conflicts: s.Conflicts(), Acks: s.ackStatus(), Members: s.members(now), Blocks: s.blockStatus(),
-		ClockDoubt: s.expiry.doubt, Stray: s.strayStatus(),
+		ClockDoubt: s.expiry.doubt, Stray: s.strayStatus(), Misrouted: s.misrouted(),
 		Sites: make([]policy.SiteStatus, 0, len(s.ix.sites)), Services: s.servicesStatus(),
 		Overrides: []policy.OverrideStatus{}, Drains: []policy.DrainStatus{}, Gates: []policy.GateStatus{}, Suspended: []policy.SuspendedStatus{},
 	}

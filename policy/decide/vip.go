@@ -192,7 +192,7 @@ func (s *State) routeWarnings(after *State) []string {
 			}
 		}
 	}
-	return append(list, s.keptRouteWarnings(after)...)
+	return slices.Concat(list, s.keptRouteWarnings(after), s.misroutedWarnings(after))
 }
 
 // LocalCheck is the health of a VIP by a check that this node makes on its own host. It sets the
