@@ -143,7 +143,8 @@ type MemberStatus struct {
 	// DiffersSince is the time since which it has been reachable with other answers; zero if it has
 	// the same, or if either node waits for peers.
 	DiffersSince time.Time `json:"differs_since,omitzero"`
-	// MayShareVIP reports that it is unreachable, and may still announce a VIP beside a reachable node.
+	// MayShareVIP reports that it may still announce a VIP beside a reachable node: it is unreachable,
+	// or has no quorum and may have missed the order that withdraws its route.
 	MayShareVIP bool `json:"may_share_vip,omitzero"`
 }
 

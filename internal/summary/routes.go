@@ -3,6 +3,7 @@ package summary
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
@@ -12,7 +13,7 @@ import (
 // The card of its site warns of that, or else the verdict. Receivers get only problems, so the node
 // has its own unless its site is unreachable or lost.
 
-// keptRoutes reports the unreachable nodes that may keep their routes while their site works.
+// keptRoutes reports the nodes that are cut off, and may keep their routes while their site works.
 func (v *view) keptRoutes() (list []Problem) {
 	if !v.HasQuorum { // the unreachable nodes may be those that work
 		return nil
@@ -25,9 +26,13 @@ func (v *view) keptRoutes() (list []Problem) {
 		if siteHasProblem || v.drainedInTime(m) {
 			continue
 		}
+		state, since := "is unreachable", m.Since
+		if m.Reachable {
+			state, since = "has no quorum", time.Time{}
+		}
 		list = append(list, Problem{
-			Code: policy.AlarmNodeIsolated, Cause: "unreachable/" + string(m.Node), Severity: policy.Warning, Since: m.Since,
-			Fault:       policy.Fault{Title: fmt.Sprintf("%s is unreachable, and may keep its routes", m.Node)},
+			Code: policy.AlarmNodeIsolated, Cause: "unreachable/" + string(m.Node), Severity: policy.Warning, Since: since,
+			Fault:       policy.Fault{Title: fmt.Sprintf("%s %s, and may keep its routes", m.Node, state)},
 			Advice:      "It can then drop clients of shared VIPs. If the routers still use it, drain it on that node, or shut down its BGP sessions on the routers.",
 			Command:     "pharos cluster status",
 			Provisional: true, // the other nodes of its site may follow
@@ -40,6 +45,9 @@ func (v *view) keptRoutes() (list []Problem) {
 // as for maintenance. A later drain has not reached it.
 func (v *view) drainedInTime(m policy.MemberStatus) bool {
 	if m.Age == 0 { // no vote has arrived since the start of this node
+		return false
+	}
+	if m.Reachable { // its votes do not show that it receives anything
 		return false
 	}
 	lastVote := v.Now.Add(-m.Age)

@@ -93,6 +93,10 @@ func TestKeptRoutesAreAProblem(t *testing.T) {
 		"drained too late":        {drain("node/edge-a2", time.Second), true},
 		"another node is drained": {drain("node/edge-a", time.Hour), true},
 		"drained in time":         {drain("node/edge-a2", time.Hour), false},
+		"it only sends": {func(st *policy.Status) {
+			drain("node/edge-a2", time.Hour)(st)
+			st.Members[3].Reachable = true
+		}, true},
 		"its site is drained":     {drain("site/city-a", time.Hour), false},
 		"it shares no VIP":        {func(st *policy.Status) { st.Members[3].MayShareVIP = false }, false},
 		"its site is unreachable": {func(st *policy.Status) { cutOff(st, "city-a") }, false},

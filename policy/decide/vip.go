@@ -148,21 +148,46 @@ func (s *State) routesUnknown(n int) bool {
 	return n != s.ix.self && s.ix.nodes[n].Announces && !p.reachable && !p.vote.Stopping
 }
 
-// mayShareVIP reports whether the routes of node n are unknown, and a reachable node announces one
-// of its VIPs. No change of the answers keeps clients away from node n then.
+// missesOrders reports whether node n is an announcer whose votes arrive, but say that it has no
+// quorum, while this node has. It may receive nothing.
+func (s *State) missesOrders(n int) bool {
+	p, node := &s.peers[n], &s.ix.nodes[n]
+	routing := node.Announces && p.reachable && !p.vote.Stopping && !p.vote.WaitingForPeers
+	if n == s.ix.self || !routing || !s.quorum {
+		return false
+	}
+	// An exposed node, or a node whose site does not vote, makes no moves in any case.
+	mayMove := !s.ix.exposed(n) && node.site >= 0 && s.votingSites[node.site]
+	return mayMove && !p.vote.MakesMoves
+}
+
+// mayShareVIP reports whether node n may have a route that it should not have, while a reachable node
+// announces the same VIP. No change of the answers keeps clients away from node n then.
 func (s *State) mayShareVIP(n int) bool {
-	return s.routesUnknown(n) && slices.ContainsFunc(s.ix.cfg.VIPs, func(a netip.Addr) bool {
-		return s.announcedAt(a, s.ix.nodes[n].site) && len(s.announcing(a)) > 0
+	unknown, misses := s.routesUnknown(n), s.missesOrders(n)
+	if !unknown && !misses {
+		return false
+	}
+	return slices.ContainsFunc(s.ix.cfg.VIPs, func(a netip.Addr) bool {
+		if !s.announcedAt(a, s.ix.nodes[n].site) {
+			return false
+		}
+		unwanted := unknown || s.vipOn(a, n).Withdrawn != ""
+		return unwanted && len(s.announcing(a)) > 0
 	})
 }
 
-// keptRouteWarnings names the unreachable nodes whose routes an order would withdraw.
+// keptRouteWarnings names the nodes whose routes an order would withdraw, but that it may not reach.
 func (s *State) keptRouteWarnings(after *State) (list []string) {
 	for n, node := range s.ix.nodes {
 		withdraws := func(a netip.Addr) bool {
 			return s.announcedAt(a, node.site) && s.vipOn(a, n).Withdrawn == "" && after.vipOn(a, n).Withdrawn != ""
 		}
-		if s.routesUnknown(n) && slices.ContainsFunc(s.ix.cfg.VIPs, withdraws) {
+		switch {
+		case s.missesOrders(n) && slices.ContainsFunc(s.ix.cfg.VIPs, withdraws):
+			list = append(list, fmt.Sprintf("%s has no quorum, and keeps its routes unless it stores this order: "+
+				"give the order there too, or shut down its BGP sessions on the routers", node.ID))
+		case s.routesUnknown(n) && slices.ContainsFunc(s.ix.cfg.VIPs, withdraws):
 			list = append(list, fmt.Sprintf("%s is unreachable, and may keep its routes: "+
 				"if it still runs, give the order there too, or shut down its BGP sessions on the routers", node.ID))
 		}
