@@ -187,6 +187,8 @@ func (r *settingsReader) bgpPeerList(n *yamlNode, asn uint32, used, ofNode bool)
 			return
 		case p.ASN == asn && asn != 0:
 			r.errorf(v.get("asn"), "found %d, which is also bgp.asn: expected the ASN of the router (only eBGP is supported)", p.ASN)
+		case p.Address.Is6() && p.Address.IsLinkLocalUnicast(): // a connection to it needs an interface
+			r.errorf(v.get("address"), "found %s, expected an address that is not link-local: give the router and the node a global or unique local address", p.Address)
 		case slices.ContainsFunc(list, func(o BGPPeer) bool { return o.Address == p.Address }):
 			r.errorf(v.get("address"), "found %s twice", p.Address)
 		case p.Source.IsValid() && !ofNode:
