@@ -279,6 +279,9 @@ func (s *State) noRouteText(r routeInfo) string {
 	if len(s.announcersVoting(r, checkFails)) > 0 {
 		return fmt.Sprintf("no working route to %s: %s", r.vip, s.announcersText(r))
 	}
+	if len(s.announcersVoting(r, policy.Up)) > 0 { // only this node receives their votes
+		return fmt.Sprintf("most sites reach no node with a route to %s: %s", r.vip, s.announcersText(r))
+	}
 	return fmt.Sprintf("no route to %s: %s", r.vip, s.announcersText(r))
 }
 

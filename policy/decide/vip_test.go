@@ -221,3 +221,21 @@ fail wan
 		}
 	}
 }
+
+// A node whose votes do not arrive anywhere still has its route, so the reason must not deny that.
+func TestReasonOfARouteThatOthersDoNotSee(t *testing.T) {
+	s := newTale(t)
+	s.run(`site city-a city
+node edge-a city-a bgp
+service shop failover
+endpoint city-a 203.0.113.10 check=a
+vip 203.0.113.10
+start
+routed edge-a 203.0.113.10
++1s`)
+	a := s.m.nodes["edge-a"].s
+	const want = "most sites reach no node with a route to 203.0.113.10: edge-a announces it"
+	if got := a.noRouteText(a.ix.routes[0]); got != want {
+		t.Errorf("found %q, expected %q", got, want)
+	}
+}
