@@ -106,7 +106,7 @@ func (c Clone) copyDisks(ctx context.Context, h *Hypervisor, holder *libvirtxml.
 // separate removes all by which a definition would still be its original, for libvirt, switches and platforms.
 func (c Clone) separate(d *libvirtxml.Domain) {
 	Rename(d, c.Name, "")
-	d.Metadata, d.GenID = nil, nil
+	d.Metadata = nil
 	for i := range d.Devices.Disks {
 		d.Devices.Disks[i].BackingStore = nil
 	}

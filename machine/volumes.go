@@ -22,7 +22,12 @@ type Prepared struct {
 	Definition *libvirtxml.Domain
 	Changes    []string // describe the things that the host lacks, and their replacements
 	AtHome     bool     // it has the parts of its Home
+
+	generation *libvirtxml.DomainGenID // of the recovery point; nil if the machine has none
 }
+
+// KeepGeneration gives the machine the generation ID of its recovery point, which must have all writes of the guest.
+func (p Prepared) KeepGeneration() { p.Definition.GenID = p.generation }
 
 // Prepare creates the empty volumes PREFIX.DISK.qcow2 and the UEFI variables PREFIX.nvram in the pool of a place. It returns
 // the definition of a machine that reads the rest of its disks from the Export at socket. Earlier volumes with that prefix
@@ -53,6 +58,10 @@ func adapted(h *Hypervisor, s *Stored, at Place, home Home) (p Prepared, err err
 	}
 	if namesFile(s.Variables) {
 		return p, errors.New("the stored UEFI variables are a qcow2 image that names another file: use an earlier recovery point")
+	}
+	// Only a new ID tells a guest that it has gone back in time. Otherwise a domain controller reuses the numbers of changes.
+	if p.Definition.GenID != nil {
+		p.generation, p.Definition.GenID = p.Definition.GenID, new(libvirtxml.DomainGenID) // libvirt chooses
 	}
 	p.AtHome = home.complete(p.Definition, at)
 	var host Host

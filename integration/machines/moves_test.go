@@ -223,5 +223,9 @@ func TestSwitchoverOfMachine(t *testing.T) {
 	tier.System(t)
 	t.Parallel()
 	s := newTwoSites(t, "5m", "web-1")
+	original := addGeneration(s.city.hv, "web-1")
 	s.switchOver(s.startCustomer())
+	if found := generationOf(s.remote.hv, "web-1"); found != original {
+		t.Errorf("found the generation ID %q, expected %s: the guest has lost no write", found, original)
+	}
 }

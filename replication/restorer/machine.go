@@ -143,9 +143,9 @@ func (p *place) createMachine(ctx context.Context, h *machine.Hypervisor, want d
 // homeError is the error of a definition that has the parts of a machine.Home.
 type homeError struct{ error }
 
-// define creates the volumes and the export, and returns the definition with machine.Prepared.Changes. With try, it starts
-// the machine once.
-func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machine.Stored, home machine.Home, try bool) (string, []string, error) {
+// define creates the volumes and the export, and returns the definition with machine.Prepared.Changes. For a planned run,
+// it starts the machine once.
+func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machine.Stored, home machine.Home, planned bool) (string, []string, error) {
 	j := p.journal
 	prepared, err := machine.Prepare(h, stored, j.Machine.Place, home, j.volumes(), p.r.socketOf(p.exportID(j)))
 	blame := func(err error) error {
@@ -156,6 +156,9 @@ func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machi
 	}
 	if err != nil {
 		return "", nil, blame(err)
+	}
+	if planned { // the guest loses no write, and a new ID would start its recovery
+		prepared.KeepGeneration()
 	}
 	d := prepared.Definition
 	if err := machine.MarkHoles(h, stored, d, j.trial()); err != nil {
@@ -171,7 +174,7 @@ func (p *place) define(ctx context.Context, h *machine.Hypervisor, stored *machi
 		err = p.awaitExport(ctx, p.exportID(j))
 	}
 	untriedAtHome := prepared.AtHome && home.Untried()
-	if err == nil && (try || untriedAtHome) {
+	if err == nil && (planned || untriedAtHome) {
 		if err = machine.Try(h, definition, j.trial()); err != nil {
 			err = blame(fmt.Errorf("%s would not start: %w", d.Name, err))
 		}

@@ -19,7 +19,8 @@ type Task struct {
 	// Start boots a machine once it is installed. Installed reports that the run has recorded that installation, so
 	// that a node without its journal does not repeat it.
 	Start, Installed bool
-	// Try lets the preparation of a machine prove that it starts. A rescue has no time for that, and no way back.
+	// Try marks a planned run, in which the preparation of a machine proves that it starts. A rescue has no time for that,
+	// and no way back.
 	Try    bool
 	Paused bool // its run is paused, so the task gives way to others
 }
