@@ -78,6 +78,17 @@ func Check(ctx context.Context, s Store) (f Features, err error) {
 	return f, s.Delete(ctx, key, last.ETag)
 }
 
+// Same reports whether two stores are one bucket or directory. The test writes an empty object to the first, and deletes it
+// again. A second store that can't be read counts as another one.
+func Same(ctx context.Context, written, read Store) (bool, error) {
+	key := Folder + "check/" + rand.Text()
+	if _, err := written.Put(ctx, Write{Key: key, Body: strings.NewReader("")}); err != nil {
+		return false, err
+	}
+	_, missing := read.Stat(ctx, key)
+	return missing == nil, removeTestObject(ctx, written, key)
+}
+
 // removeTestObject deletes the object of Check, also if the test was canceled.
 func removeTestObject(ctx context.Context, s Store, key string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)

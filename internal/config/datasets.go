@@ -18,7 +18,7 @@ const (
 
 // datasetsSection reads the data that is copied between stores.
 func (r *settingsReader) datasetsSection(n *yamlNode) {
-	used := map[string]string{} // dataset by target store and folder
+	var used []usedFolder
 	r.eachNamed(n, "dataset", func(name string, v *yamlNode) {
 		d := replication.Dataset{Name: name, MaxChange: defaultMaxChange, Trash: defaultTrash, Service: r.serviceThatNeeds(name)}
 		d.Deletes = d.Service != "" // otherwise each move of the service would bring deleted files back
@@ -28,6 +28,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 				r.eachItem(v, "stores", true, func(v *yamlNode) {
 					if t := r.location(v, folder(d)); t.Name != "" {
 						r.validateTargetFolder(v, d, t, used)
+						used = append(used, usedFolder{t, d.Name})
 						d.Targets = append(d.Targets, t)
 					}
 				})
@@ -114,24 +115,35 @@ func (r *settingsReader) location(n *yamlNode, folder string) replication.Locati
 	return replication.Location{Name: name, Settings: r.s.Replication.Stores[name], Prefix: prefix}
 }
 
+// usedFolder is a target of a dataset.
+type usedFolder struct {
+	replication.Location
+	dataset string
+}
+
 // validateTargetFolder rejects a target in which two datasets, or a dataset and its own source, would delete each
 // other's objects.
-func (r *settingsReader) validateTargetFolder(n *yamlNode, d replication.Dataset, t replication.Location, used map[string]string) {
+func (r *settingsReader) validateTargetFolder(n *yamlNode, d replication.Dataset, t replication.Location, used []usedFolder) {
 	if slices.ContainsFunc(d.Targets, func(other replication.Location) bool { return other.Name == t.Name }) {
 		r.errorf(n, "found the store %s twice", t.Name)
 		return
 	}
-	overlap := func(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
-	if t.Name == d.Source.Name && overlap(t.Prefix, d.Source.Prefix) {
-		r.errorf(n, "found %s, which overlaps with the source: expected another store or folder", n.describe())
+	inStore := func(other replication.Location) string {
+		if other.Name == t.Name {
+			return ""
+		}
+		return " in the store " + other.Name
 	}
-	for at, other := range used {
-		if name, prefix, _ := strings.Cut(at, "/"); name == t.Name && overlap(prefix, t.Prefix) {
-			r.errorf(n, "found %s, which overlaps with the copy of dataset %s: expected another folder, such as %s/%s/", n.describe(), other, t.Name, d.Name)
+	if t.Overlaps(d.Source) {
+		r.errorf(n, "found %s, which overlaps with the source%s: expected another store or folder", n.describe(), inStore(d.Source))
+	}
+	for _, other := range used {
+		if t.Overlaps(other.Location) {
+			r.errorf(n, "found %s, which overlaps with the copy of dataset %s%s: expected another folder, such as %s/%s/",
+				n.describe(), other.dataset, inStore(other.Location), t.Name, d.Name)
 			return
 		}
 	}
-	used[t.Name+"/"+t.Prefix] = d.Name
 }
 
 // schedule reads a duration, a word or a cron expression.

@@ -78,6 +78,7 @@ func (d *doctor) stores() {
 	for _, l := range written {
 		d.start(l.Name, func(ctx context.Context) Finding { return d.write(ctx, l, unpinned[l.Name]) })
 	}
+	d.sameStores()
 	d.folders()
 	d.sourceACLs()
 	d.contents()

@@ -184,3 +184,32 @@ datasets: {files: {from: here, to: there}}`, source.Endpoint, source.Credentials
 		})
 	}
 }
+
+// TestOneStoreWithTwoAddresses has a link in the place of a second host name: the configuration shows neither.
+func TestOneStoreWithTwoAddresses(t *testing.T) {
+	t.Parallel()
+	const stores = "stores: {east: {node: a, dir: $DIR/east}, west: {node: a, dir: $DIR/west}, twin: {node: a, dir: $DIR/twin}}\n"
+	for datasets, want := range map[string][]string{
+		"{a: {from: twin/a, to: west}}":                                        {"twin/a/ and west/a/ overlap, because both stores are the same"},
+		"{a: {from: east/a, to: [west, twin]}}":                                {"west/a/ and twin/a/ overlap, because both stores are the same"},
+		"{a: {from: east/a, to: west/all}, b: {from: east/b, to: twin/all/b}}": {"west/all/ and twin/all/b/ overlap, because both stores are the same"},
+		"{a: {from: east/a, to: west}, b: {from: east/b, to: twin}}":           nil,
+	} {
+		f := newFolder(t)
+		for _, file := range []string{"east/a/report", "east/b/report", "west/a/report"} {
+			f.write(file, "text")
+		}
+		must(t, os.Symlink("west", f.path("twin")))
+		in := f.load(single("replicate") + stores + "datasets: " + datasets)
+		in.Subjects = []string{"stores"}
+		var found []string
+		for _, finding := range Run(t.Context(), in).Findings {
+			if finding.Result == Failed {
+				found = append(found, finding.Text)
+			}
+		}
+		if !slices.Equal(found, want) {
+			t.Errorf("%s: found the failures %q, expected %q", datasets, found, want)
+		}
+	}
+}
