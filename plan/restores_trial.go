@@ -73,6 +73,10 @@ func (r *restores) try(ctx context.Context, all []Restore, status policy.Status)
 		if errors.Is(err, restorer.ErrNoAnswer) { // a rescue has nothing to lose, but a restore in place stops production
 			o = words.NewObstacle(fmt.Sprintf("node %s was asked to open that state, but %v", place.Node, err), "see its log, and pharos cluster status").VitalIf(r.run.inPlace())
 		}
+		if _, is := errors.AsType[restorer.ProcessorError](err); is { // a rescue goes on: only a defined machine can be edited
+			o = words.Failure("node "+place.Node+" can't start a machine with its processor", err).
+				Until("choose a processor that both hosts have with virsh edit, and make a recovery point. In a failover, edit it there after the step promote")
+		}
 		list = append(list, o.Of(Instance{all[i].Dataset, r.run.To}.String()))
 	}
 	return list

@@ -22,7 +22,10 @@ func TestTrialComesBeforeTheFence(t *testing.T) {
 		answer  error
 		want    string
 	}{
-		"a failed rescue":       {withFiles, Failover, errors.New("no pack"), "obstacle: uploads at remote: node edge-r2 can't restore that state: no pack"},
+		"a failed rescue":                {withFiles, Failover, errors.New("no pack"), "obstacle: uploads at remote: node edge-r2 can't restore that state: no pack"},
+		"a rescue without the processor": {withFiles, Failover, restorer.ProcessorError("no avx"), "\nuploads at remote: node edge-r2 can't start"},
+		"a planned run without it":       {withFiles, Switchover, restorer.ProcessorError("no avx"), "obstacle: uploads at remote: node edge-r2 can't start"},
+
 		"a silent rescue":       {withFiles, Failover, restorer.ErrNoAnswer, "\nuploads at remote: node edge-r2 was asked"},
 		"a silent planned run":  {withFiles, Switchover, restorer.ErrNoAnswer, "obstacle: uploads at remote: node edge-r2 was asked"},
 		"a silent run in place": {inPlace(withFiles), Failover, restorer.ErrNoAnswer, "obstacle: uploads at city-a: node edge-a was asked"},

@@ -48,6 +48,8 @@ type place struct {
 	exported chan struct{} // there is a new export
 	asked    chan struct{} // there is a new trial
 
+	processor string // the last machine.ProcessorTrial that has started; only answerTrials uses it
+
 	// r.mu guards these fields. Only work changes the journal, so it reads it without the lock.
 	want      desired
 	journal   journal

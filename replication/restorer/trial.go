@@ -33,6 +33,8 @@ type TrialResult struct {
 	Transient bool `json:"transient,omitempty"`
 	// Damaged reports that the recovery point lacks data.
 	Damaged bool `json:"damaged,omitempty"`
+	// Processor is the reason why the host can't start the processor of a machine. It is no Error, which would stop a rescue.
+	Processor string `json:"processor,omitzero"`
 }
 
 const (
@@ -77,7 +79,10 @@ func (p *place) answerTrials(ctx context.Context) {
 			continue
 		}
 		result := TrialResult{ID: next.ID, Done: true}
-		if err := p.try(ctx, next.Choice); err != nil {
+		err := p.try(ctx, next.Choice)
+		if lacking, is := errors.AsType[ProcessorError](err); is {
+			result.Processor = shorten(lacking)
+		} else if err != nil {
 			result.Error, result.Transient = shorten(err), replication.IsTransient(err)
 			result.Damaged = replication.IsDamage(err)
 		}
@@ -108,7 +113,7 @@ func (p *place) try(ctx context.Context, c replication.Choice) error {
 	return supervise.Stalled(ctx, err)
 }
 
-// validateMachine lets libvirt check the definition of a machine.
+// validateMachine lets libvirt check the definition of a machine, and then its processor.
 func (p *place) validateMachine(ctx context.Context, want desired, c replication.Choice) error {
 	stored, err := want.dataset.OpenChoice(ctx, c)
 	if err != nil {
@@ -117,8 +122,29 @@ func (p *place) validateMachine(ctx context.Context, want desired, c replication
 	defer stored.Close()
 	return withLibvirt(ctx, want.dataset.Machine().Hypervisors[want.at.Node], func(_ context.Context, h *machine.Hypervisor) error {
 		name := p.name + replication.DrillMark + "check" // no pattern matches it
-		return machine.Validate(h, stored, want.at.Machine, name, p.r.socketOf("check"))
+		if err := machine.Validate(h, stored, want.at.Machine, name, p.r.socketOf("check")); err != nil {
+			return err
+		}
+		return p.tryProcessor(h, stored, want.at.Machine, name)
 	})
+}
+
+// ProcessorError is the error of a trial whose only fault is that the host can't start the processor of a machine.
+type ProcessorError string
+
+func (e ProcessorError) Error() string { return string(e) }
+
+// tryProcessor starts the processor of a machine once. Dry runs repeat, and the host keeps its processor while the node runs.
+func (p *place) tryProcessor(h *machine.Hypervisor, stored *machine.Stored, at machine.Place, name string) error {
+	definition, err := machine.ProcessorTrial(stored, at)
+	if err != nil || definition == "" || definition == p.processor {
+		return err
+	}
+	if err := machine.Try(h, definition, name); err != nil {
+		return ProcessorError(err.Error())
+	}
+	p.processor = definition
+	return nil
 }
 
 // Asker puts trials to places, for a node with the role plan. It is safe for concurrent use.
@@ -178,6 +204,8 @@ func (a *Asker) Try(ctx context.Context, site string, c replication.Choice) erro
 				return fmt.Errorf("%w: %s", ErrDamaged, s.Trials[i].Error)
 			case s.Trials[i].Error != "":
 				return errors.New(s.Trials[i].Error)
+			case s.Trials[i].Processor != "":
+				return ProcessorError(s.Trials[i].Processor)
 			default:
 				return nil
 			}
