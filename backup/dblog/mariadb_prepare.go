@@ -199,6 +199,9 @@ func (*mariaDB) apply(ctx context.Context, d *staged, o ReplayOptions) (warnings
 		argv:  prepareCommand(d.path),
 		watch: func(messages []byte) { o.Progress(len(messages)) },
 	}
+	if d.Dump && o.Present != "" {
+		d.Settings = parseMariaSettings(d.Settings).withBlockSizeOfHost(outputOf(mariaDBServer(), "--print-defaults"), o.Present).String()
+	}
 	if d.Dump {
 		first.argv = []string{"mariadb-install-db", "--no-defaults", "--skip-test-db", "--skip-name-resolve", "--auth-root-socket-user=root", "--datadir=" + d.path, "--tmpdir=."}
 		first.argv = append(first.argv, parseMariaSettings(d.Settings).installOptions()...)

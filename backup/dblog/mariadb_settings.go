@@ -26,7 +26,7 @@ type mariaSettings []string
 // carriedVariables change the meaning of files, names or statements. Each has its default, as SELECT returns it.
 var carriedVariables = [][2]string{
 	{caseOfNames, "0"},
-	{ariaBlockSize, "8192"},
+	{ariaBlockSize, usualBlockSize},
 	{"old_mode", "UTF8_IS_UTF8MB3"}, // the meaning of CHARSET utf8
 	// Tables that a statement creates.
 	{"default_storage_engine", "InnoDB"},
@@ -51,6 +51,8 @@ const (
 	caseOfNames   = "lower_case_table_names"
 	ariaBlockSize = "aria_block_size" // a server does not start on system tables with another size
 	loadPlugin    = "plugin_load_add"
+
+	usualBlockSize = "8192"
 )
 
 // settingForm matches a line that names no path.
@@ -94,12 +96,31 @@ func (s mariaSettings) installOptions() []string {
 	return slices.Concat(s.named(caseOfNames), s.named(ariaBlockSize)).options()
 }
 
+// optionsOfServerIn returns the options in the output of mariadbd --print-defaults, if they name a data directory.
+func optionsOfServerIn(dir, defaults string) (host map[string]string, found bool) {
+	host = hostOptions(defaults)
+	datadir, _ := filepath.EvalSymlinks(host["datadir"]) // it may not exist
+	return host, datadir == dir
+}
+
+// withoutBlockSize returns the settings that a dump needs: it loads with each block size.
+func (s mariaSettings) withoutBlockSize() mariaSettings { return s.without(s.named(ariaBlockSize)) }
+
+// withBlockSizeOfHost returns the settings for loading a dump on which the server of this host must start.
+// The arguments are those of lackedByHost.
+func (s mariaSettings) withBlockSizeOfHost(defaults, dir string) mariaSettings {
+	host, found := optionsOfServerIn(dir, defaults)
+	if !found { // the size of the source is the most likely
+		return s
+	}
+	return append(s.withoutBlockSize(), ariaBlockSize+"="+hostValue(host, ariaBlockSize, usualBlockSize))
+}
+
 // lackedByHost returns warnings if the server of this host has other settings than the source of the restored data.
 // defaults is the output of mariadbd --print-defaults, which counts only if it names that data directory.
 func (s mariaSettings) lackedByHost(defaults, dir string) (warnings []string) {
-	host := hostOptions(defaults)
-	datadir, _ := filepath.EvalSymlinks(host["datadir"]) // it may not exist
-	if datadir != dir {
+	host, found := optionsOfServerIn(dir, defaults)
+	if !found {
 		return nil
 	}
 	var others []string
@@ -237,6 +258,7 @@ func (s mariaSettings) pluginWarnings(ctx context.Context, server *mariaDB) []st
 
 // requireOf returns an error unless the settings of a server equal those of a dump, if these are known.
 func (s mariaSettings) requireOf(server mariaSettings) error {
+	s, server = s.withoutBlockSize(), server.withoutBlockSize()
 	if missing := s.without(server); len(missing) > 0 {
 		return fmt.Errorf("the server lacks settings that the dump and its log need: start it with %s, or use --to", words.And(missing))
 	}

@@ -74,6 +74,29 @@ func TestBlockSizeThatDiffersOnTheHost(t *testing.T) {
 	}
 }
 
+func TestDumpLoadsWithAnotherBlockSize(t *testing.T) {
+	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"aria_block_size=16384"}
+	for options, want := range map[string]string{
+		"--datadir=" + dir:                           "--aria_block_size=8192",
+		"--datadir=" + dir + " --aria-block-size=4K": "--aria_block_size=4096",
+		"--datadir=/of/another/server":               "--aria_block_size=16384",
+	} {
+		defaults := "started with:\n" + options + " \n"
+		loaded := source.withBlockSizeOfHost(defaults, dir)
+		if got := strings.Join(loaded.installOptions(), " "); got != want {
+			t.Errorf("%s: found %q, expected %q", options, got, want)
+		}
+		if warnings := loaded.lackedByHost(defaults, dir); warnings != nil {
+			t.Errorf("%s: found %q, expected no warning", options, warnings)
+		}
+	}
+	for _, err := range []error{source.requireOf(nil), mariaSettings{}.requireOf(source)} {
+		if err != nil {
+			t.Errorf("found %v, expected that a running server may have any size", err)
+		}
+	}
+}
+
 func TestNumbersThatDifferOnTheHost(t *testing.T) {
 	dir, source := must(filepath.EvalSymlinks(t.TempDir())), mariaSettings{"ft_min_word_len=2"}
 	for options, want := range map[string]string{
