@@ -64,7 +64,7 @@ cluster:
 # services:
 #   shop:
 #     names: [www.shop.example.]
-#     check: {http: {url: "https://{address}/", host: www.shop.example}}
+#     check: {http: {url: "https://{address}/", host: www.shop.example, expect: 200-399}}
 #     endpoints:
 {{- range .Nodes}}
 #       - {site: {{.Site}}, address: ADDRESS}

@@ -21,7 +21,7 @@ dns:
 #services:
 #  www:
 #    names: [www.example.com.]
-#    check: {http: {url: "https://{address}/", host: www.example.com}}
+#    check: {http: {url: "https://{address}/", host: www.example.com, expect: 200-399}}
 #    endpoints:
 #      - {site: city-a, address: 192.0.2.10}
 #      - {site: city-b, address: 192.0.2.20}
