@@ -94,7 +94,7 @@ func TestMariaDBNamesFailedInitFile(t *testing.T) {
 func (m mariadb) moveFiles(move, option string) {
 	m.t.Helper()
 	m.stopRemote()
-	m.run("remote", "sh", "-c", "mkdir volume && "+move)
+	m.run("remote", "sh", "-c", "mkdir -p volume && "+move)
 	options, err := os.ReadFile(m.dir + "/remote.cnf")
 	if err != nil {
 		m.t.Fatal(err)
@@ -194,6 +194,10 @@ func TestMariaDBRebuildWithIndexElsewhere(t *testing.T) {
 	m.sql("remote", "SET GLOBAL read_only = 1")
 	m.rebuildEndsWith("check", "log_bin_index", "set -- --check $1")
 	m.rebuildEndsWith("rebuild", "log_bin_index")
+
+	m.moveFiles("cd volume && mv ../remote/bin.0* . && ls $PWD/bin.0* >bin.idx && rm logs.index",
+		fmt.Sprintf("log-bin = %[1]s/bin\nlog-bin-index = %[1]s/bin.idx", m.dir+"/volume"))
+	m.rebuildEndsWith("another extension", "log_bin_index", "set -- --check $1")
 
 	m.stopRemote()
 	logElsewhere := "log-bin = " + m.dir + "/volume/bin"
