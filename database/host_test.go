@@ -54,3 +54,13 @@ func TestHostLacks(t *testing.T) {
 		t.Errorf("found %q, expected nothing for a server that was not read", found)
 	}
 }
+
+func TestExtensionThatIsNewerThanItsPackage(t *testing.T) {
+	for version, want := range map[string]bool{"2.10.1": true, "3": true, "2.9.3": false, "2.1": false, "unpackaged": false} {
+		var found Review
+		pgControl{}.extensions(&found, offered{"timescaledb": {"2.8.0", "2.9.3"}}, "shop", `{"timescaledb": "`+version+`"}`)
+		if warned := len(found.Risks) > 0; warned != want {
+			t.Errorf("%s: found %v, expected a risk: %t", version, found.Risks, want)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/scloudstack/pharos/policy/words"
@@ -61,6 +62,8 @@ func (c pgControl) extensions(found *Review, all offered, database, text string)
 		switch {
 		case all[name] == nil:
 			missing = append(missing, name)
+		case isNewer(installed[name], all[name]):
+			missing = append(missing, name+" "+installed[name])
 		// A version that no host can install any more usually works with the present library.
 		case slices.Contains(all[name], installed[name]):
 			found.Host.Used = append(found.Host.Used, extensionModule(name, installed[name]))
@@ -70,6 +73,21 @@ func (c pgControl) extensions(found *Review, all offered, database, text string)
 		cause := fmt.Sprintf("%s lacks extensions of database %s (%s), so that statements fail there", c.host, database, firstTen(missing))
 		found.Risks = append(found.Risks, words.NewObstacle(cause, "install their packages on all members"))
 	}
+}
+
+// isNewer reports whether a version of an extension is later than all that a host offers. Only numbers have an order.
+func isNewer(version string, offered []string) bool {
+	numbers := func(text string) (list []int) {
+		for part := range strings.SplitSeq(text, ".") {
+			n, err := strconv.Atoi(part)
+			if err != nil {
+				break
+			}
+			list = append(list, n)
+		}
+		return list
+	}
+	return !slices.ContainsFunc(offered, func(o string) bool { return slices.Compare(numbers(o), numbers(version)) >= 0 })
 }
 
 // accessRules sets the Access of a review.
