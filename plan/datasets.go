@@ -249,7 +249,7 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	at := r.copyAt(d, r.run.To)
 	c.remarks = append(at.AwaitedFiles(timeOfDay), at.LateFiles()...)
 	if changed > 0 {
-		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move")
+		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move, unless they change at both sites")
 	}
 	return c
 }
@@ -373,7 +373,7 @@ func (r *datasets) checkCopiedBack(ctx context.Context) Condition {
 			if state, inSync := copyState(at, time.Now()); !inSync && d.StoreAt(string(site)) != "" {
 				behind = append(behind, state.Of(fmt.Sprintf("%s at %s", d.Name, site)))
 			}
-			late = append(late, at.LateFiles()...)
+			late = slices.Concat(late, at.LateFiles(), at.LostChanges())
 			if at.Kept != nil && at.Kept.Count > 0 {
 				n := at.Kept.Count
 				late = append(late, fmt.Sprintf("%s of %s at %s %s written after the last copy, so %s lacks %s: see pharos replication status %s",

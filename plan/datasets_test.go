@@ -123,6 +123,33 @@ func TestFilesInSpiteOfTheFence(t *testing.T) {
 	}
 }
 
+// TestProtectNamesLostChanges has a log that both sites have written. The statement of the data loss refers to this step.
+func TestProtectNamesLostChanges(t *testing.T) {
+	const atSource, atTarget = "* remote/.pharos/conflicts/photos/1/log", "* city-a/.pharos/conflicts/photos/2/log"
+	for name, tt := range map[string]struct {
+		conflicts *objects.Kept
+		named     bool
+	}{
+		"none":                 {nil, false},
+		"at the former source": {&objects.Kept{Count: 1, First: []string{atTarget}}, true},
+		"of an earlier move":   {&objects.Kept{Count: 1, First: []string{atSource}}, false},
+	} {
+		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
+			run := w.execute(ctx, Request{Kind: Switchover})
+			x := w.console().dryExecution(w.plan, &run)
+			defer x.close()
+			state := replication.State{CompleteTo: time.Now(), Findings: objects.Findings{Conflicts: tt.conflicts}}
+			x.cluster.Copies = func() []replication.Status {
+				return []replication.Status{{Dataset: "photos", Source: "remote", Target: "city-a", State: state}}
+			}
+			remarks := strings.Join((&datasets{execution: x}).checkCopiedBack(ctx).remarks, "; ")
+			if strings.Contains(remarks, "changes of photos in city-a lost a conflict, so remote lacks them") != tt.named {
+				t.Errorf("%s: found %q, expected a remark: %t", name, remarks, tt.named)
+			}
+		})
+	}
+}
+
 // TestFailoverSoonAfterAMove names the files of both former sources that the target lacks.
 func TestFailoverSoonAfterAMove(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -112,6 +113,40 @@ func TestFilesThatAreStillMissingAreListed(t *testing.T) {
 		w.removeAll("b", "blocked")
 		if found, want := strings.Join(remarks(), "; "), "2 files of photos arrived late from a: arrives and blocked"; found != want {
 			t.Errorf("found %q, expected %q", found, want)
+		}
+	})
+}
+
+// TestLostChangesAreNamedBesideOlderConflicts has more conflicts of an earlier move than a status lists.
+func TestLostChangesAreNamedBesideOlderConflicts(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		write := func(site, text string, files int) {
+			var all []string
+			for i := range files {
+				all = append(all, fmt.Sprintf("log-%d=%s", i, text))
+			}
+			w.put(site, all...)
+		}
+		writeAtBoth := func(from, to string, files int) {
+			write(from, "last line of "+from, files)
+			returns := w.lose(t, from)
+			w.move(to)
+			write(to, "first line of "+to, files)
+			time.Sleep(twoTurns)
+			returns()
+			time.Sleep(5 * twoTurns)
+		}
+		write("a", "1", sampled+1)
+		time.Sleep(2 * twoTurns)
+		writeAtBoth("a", "b", sampled+1)
+		writeAtBoth("b", "a", 1)
+		var found []string
+		for _, s := range w.r.Status() {
+			found = append(found, s.LostChanges()...)
+		}
+		if len(found) != 1 || !strings.HasPrefix(found[0], "changes of photos in b lost a conflict, so a lacks them") {
+			t.Errorf("found %q, expected only the changes in b", found)
 		}
 	})
 }

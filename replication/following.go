@@ -52,6 +52,16 @@ func (s Status) LateFiles() (remarks []string) {
 	return remarks
 }
 
+// LostChanges returns the remark about the conflicts that the target keeps, or none.
+// A run is complete in spite of them, although their changes never reach the source.
+func (s Status) LostChanges() []string {
+	if !s.HasConflictsIn(s.Target) {
+		return nil
+	}
+	const text = "changes of %s in %s lost a conflict, so %s lacks them: merge the versions that 'pharos replication status %[1]s' lists"
+	return []string{fmt.Sprintf(text, s.Dataset, s.Target, s.Source)}
+}
+
 // Doubts returns the warnings for a move to a copy that may differ from its source although its runs are complete, or none.
 func (s Status) Doubts() (warnings []string) {
 	if s.Unverified != nil { // only full runs read those objects

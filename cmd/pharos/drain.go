@@ -50,8 +50,8 @@ sessions with a router of the node are down.`,
 }
 
 // collectLastFiles waits until the files that clients write at a drained site have reached their next site. It reports
-// whether there were copies to wait for.
-func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.SiteID) (collected bool, _ error) {
+// whether there were copies to wait for, and describes the changes that stay at the site as conflicts.
+func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.SiteID) (collected bool, lost []string, _ error) {
 	s, statusErr := c.Status(ctx)
 	copies, copiesErr := c.Replication(ctx)
 	err := cmp.Or(statusErr, copiesErr)
@@ -59,21 +59,23 @@ func (a *app) collectLastFiles(ctx context.Context, c *api.Client, site policy.S
 	copies = slices.DeleteFunc(copies, func(r replication.Status) bool { return r.SourceSite != string(site) && !collectsFrom(r, site) })
 	runs := slices.ContainsFunc(s.Decision.Members, func(m policy.MemberStatus) bool { return m.Site == site && m.Reachable })
 	if err == nil && (len(copies) == 0 || !runs) { // the status names the missing files of a site that is off
-		return false, nil
+		return false, nil, nil
 	}
 	if err == nil {
 		err = a.awaitTTL(ctx, s.Decision, copies)
 	}
 	for _, dataset := range words.Unique(words.Each(copies, func(r replication.Status) string { return r.Dataset })) {
 		if err == nil {
-			err = a.collectFrom(ctx, dataset, site)
+			var remarks []string
+			remarks, err = a.collectFrom(ctx, dataset, site)
+			lost = append(lost, remarks...)
 		}
 	}
 	if err != nil {
 		const text = "the site is drained, but may have files that no other site has (%v): do not stop it yet, and see pharos replication status"
-		return false, fmt.Errorf(text, err)
+		return false, lost, fmt.Errorf(text, err)
 	}
-	return true, nil
+	return true, lost, nil
 }
 
 // collectsFrom reports whether the target of a copy is a former source at a site.
@@ -99,21 +101,23 @@ func (a *app) awaitTTL(ctx context.Context, d policy.Status, copies []replicatio
 }
 
 // collectFrom copies a dataset to the site that it has left. That run also brings the files that only its target has.
-func (a *app) collectFrom(ctx context.Context, dataset string, site policy.SiteID) error {
+// It describes the changes that stay there as conflicts.
+func (a *app) collectFrom(ctx context.Context, dataset string, site policy.SiteID) (lost []string, _ error) {
 	store, err := a.awaitReversal(ctx, dataset, site)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	all, runs, err := a.awaitRuns(ctx, dataset, api.ReplicationOrder{Action: "run", Target: store})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, s := range all {
 		if s.Complete < runs[s.Lease].number {
-			return fmt.Errorf("the run of %s was not complete%s", dataset, words.Prefix(": ", s.Reason))
+			return nil, fmt.Errorf("the run of %s was not complete%s", dataset, words.Prefix(": ", s.Reason))
 		}
+		lost = append(lost, s.LostChanges()...)
 	}
-	return nil
+	return lost, nil
 }
 
 // awaitReversal waits until a dataset has followed its service, and returns its store at the former site.

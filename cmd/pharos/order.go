@@ -121,14 +121,15 @@ func (a *app) sendOrder(ctx context.Context, c *api.Client, r api.OrderRequest) 
 
 // concludeOrder waits for the last files of a drained site. Its error is a partialError, because the order is in effect.
 func (a *app) concludeOrder(ctx context.Context, c *api.Client, r api.OrderRequest, res api.OrderResult) (err error) {
-	doubts := words.Clauses("; ", append([]string{res.Partial}, res.Doubts...)...)
 	scope := policy.ParseScope(r.Key)
 	drainsSite := r.Kind == policy.KindDrain && !r.Clear && scope.Type == policy.ScopeSite
 	skipsCopy := slices.Contains(r.BreakGlass, policy.RuleCopy)
 	collected := false
+	var lost []string
 	if drainsSite && !skipsCopy { // also with doubts: the other files are needed all the same
-		collected, err = a.collectLastFiles(ctx, c, scope.Site)
+		collected, lost, err = a.collectLastFiles(ctx, c, scope.Site)
 	}
+	doubts := words.Clauses("; ", slices.Concat([]string{res.Partial}, res.Doubts, lost)...)
 	switch {
 	case err != nil:
 		return &partialError{words.Clauses("; ", err.Error(), doubts)}

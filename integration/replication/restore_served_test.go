@@ -145,6 +145,46 @@ func drainWhileWriting(t *testing.T, endpointFirst bool) {
 	a.check(hasUploads(b.files, "first", 31))
 }
 
+// TestDrainNamesLostChanges changes files at the drained site that can't replace those of the site that serves.
+func TestDrainNamesLostChanges(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	t.Run("log-at-both-sites", func(t *testing.T) { drainWithConflict(t, 1, 1) })
+	t.Run("above-max-change", func(t *testing.T) { drainWithConflict(t, 60, 0) })
+}
+
+func drainWithConflict(t *testing.T, changedAtA, changedAtB int) {
+	t.Parallel()
+	a, b, remote := newWiki(t, "1h")
+	testkit.Eventually(t, func() error { return hasUploads(b.files, "first", 30) })
+	a.upload("first", 60) // max_change does not apply to fewer than 50 files
+	remote.awaitDryRun([]string{"drain", "site/city-a"})
+	drain := remote.Command("drain", "site/city-a", "--reason", "test")
+	progress, err := drain.StderrPipe()
+	a.check(err)
+	a.check(drain.Start())
+	lines := bufio.NewScanner(progress)
+	for lines.Scan() && !strings.Contains(lines.Text(), "Waiting for the TTL") {
+		t.Log(lines.Text())
+	}
+	b.upload("first, and a line of city-b", changedAtB)
+	a.upload("first, and a line of city-a", changedAtA)
+	var printed []string
+	for lines.Scan() {
+		printed = append(printed, strings.Fields(lines.Text())...)
+	}
+	_ = drain.Wait() // its exit code is compared
+	out, code := strings.Join(printed, " "), drain.ProcessState.ExitCode()
+	if code != 3 || strings.Contains(out, "All files") || !strings.Contains(out, "changes of uploads in files-a lost a conflict") {
+		t.Fatalf("found the exit code %d, expected 3 and the conflict: %s", code, out)
+	}
+
+	remote.pharos("replication", "run", "uploads", "--to", "files-a", "--discard")
+	if out := remote.pharos("drain", "site/city-a", "--reason", "test"); !strings.Contains(out, "All files") {
+		t.Errorf("expected a complete drain after the discard: %s", out)
+	}
+}
+
 // TestDrainNamesADamagedSource damages a file of a former copy, which only a full run notices.
 func TestDrainNamesADamagedSource(t *testing.T) {
 	tier.System(t)

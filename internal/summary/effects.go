@@ -49,12 +49,13 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 		text := fmt.Sprintf("primary at %s; no data was lost%s", words.And(d.Writes.Sites), policy.UnlessCrashed(d.Failover.CrashUnsafe))
 		list = append(list, Effect{Name: d.Database, Text: text})
 	}
+	const follow = "follow when it returns, unless they change at both sites; rows can name them until then"
 	for _, d := range v.datasets {
 		if after, awaited := d.Awaited[site]; awaited {
 			files := policy.FilesAfter(site, after, v.clock)
-			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s follow when it returns, and rows can name them until then", d.Source, files)})
+			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s %s", d.Source, files, follow)})
 		} else if v.leftBehind(d, site) {
-			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("the last files written at %s follow when it returns, and rows can name them until then", site)})
+			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("the last files written at %s %s", site, follow)})
 		}
 	}
 	return list

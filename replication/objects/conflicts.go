@@ -2,6 +2,7 @@ package objects
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/scloudstack/pharos/store"
@@ -24,11 +25,12 @@ func (r *Pass) conflictFolder() string {
 }
 
 // eachConflict calls use for the conflicts in both stores. A store keeps its conflicts when it becomes the source.
+// Those of the target come first, so that the first keys of Findings.Conflicts tell whether it has any.
 func (r *Pass) eachConflict(ctx context.Context, use func(at Ledger, o store.Object) error) error {
 	if r.opts.Since.IsZero() {
 		return nil
 	}
-	for _, at := range []Ledger{r.collector.source.Ledger, r.collector.target.Ledger} {
+	for _, at := range []Ledger{r.collector.target.Ledger, r.collector.source.Ledger} {
 		for o, err := range at.Store.List(ctx, conflictPrefix(r.opts.Dataset), "") {
 			if err == nil {
 				err = use(at, o)
@@ -47,7 +49,7 @@ func (r *Pass) listConflicts(ctx context.Context) (*Kept, error) {
 	err := r.eachConflict(ctx, func(at Ledger, o store.Object) error {
 		found.Count++
 		if len(found.First) < sampled {
-			found.First = append(found.First, "* "+at.Name+"/"+o.Key)
+			found.First = append(found.First, conflictLabel(at.Name)+o.Key)
 		}
 		return nil
 	})
@@ -55,6 +57,15 @@ func (r *Pass) listConflicts(ctx context.Context) (*Kept, error) {
 		return nil, err
 	}
 	return &found, err
+}
+
+// conflictLabel precedes the keys of a store in Findings.Conflicts.
+func conflictLabel(name string) string { return "* " + name + "/" }
+
+// HasConflictsIn reports whether the target, which has this name, keeps versions that lost against the serving site.
+func (f Findings) HasConflictsIn(target string) bool {
+	inTarget := func(key string) bool { return strings.HasPrefix(key, conflictLabel(target)) }
+	return f.Conflicts != nil && slices.ContainsFunc(f.Conflicts.First, inTarget)
 }
 
 // discardConflicts moves the conflicts to the trash.
