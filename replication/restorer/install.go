@@ -21,20 +21,9 @@ func (p *place) install(ctx context.Context, at replication.RestorePlace) error 
 	if err := p.enter(Installing); err != nil {
 		return err
 	}
-	if err := p.stop(ctx, at); err != nil {
+	defer p.reach(notStopped)
+	if current, err := p.stopTogether(ctx, at); !current || err != nil {
 		return err
-	}
-	p.locked(func() { p.stopped = true })
-	defer p.locked(func() { p.stopped = false })
-	current, waited, err := p.awaitStops(ctx)
-	if !current || err != nil {
-		return err
-	}
-	// The wait has no limit, so the host or an operator may have started the program again.
-	if waited {
-		if err := p.stop(ctx, at); err != nil {
-			return err
-		}
 	}
 	if err := p.swap(); err != nil {
 		return err

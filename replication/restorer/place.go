@@ -57,7 +57,7 @@ type place struct {
 	cancel    context.CancelFunc // ends the preparation; nil like progress
 	turn      *turn              // nil unless it restores, or waits for that
 	failure   failure
-	stopped   bool   // the program stop has succeeded in the current attempt to install
+	stopped   stopState
 	inspected string // the target that facts describes
 	facts     facts
 	trials    []Trial

@@ -30,6 +30,7 @@ type rig struct {
 	running bool     // the service
 	failing sync.Map // true for "prepare", "stop" or "start". A retry reads it after a timer, which synchronizes nothing
 	mounts  sync.Map // Destination.Mounts, by the path
+	during  sync.Map // a func() that is called while a program runs, by its name
 	slow    bool     // the preparation does not end
 	secrets bool     // the names beside the place have their secret
 	events  []string // operations, without those on the journal
@@ -107,6 +108,9 @@ func (r *rig) fakeSystem(alive context.Context, crash func()) system {
 			return replication.Destination{Mounts: mounts}
 		},
 		run: func(_ context.Context, argv []string) (string, error) {
+			if f, found := r.during.Load(argv[0]); found {
+				f.(func())()
+			}
 			return "output", do(argv[0], func() error { r.running = argv[0] == "start"; return nil })
 		},
 		rename: func(from, to string) error {

@@ -1,21 +1,78 @@
 package restorer
 
-import "context"
+import (
+	"context"
+
+	"github.com/scloudstack/pharos/replication"
+)
 
 // One program can use several paths. So a node stops all its places of a run before it replaces any, and replaces all
 // before it starts any. Machines take no part: the run starts them.
 
+// stopState tells how far a place has got with its program stop in the current attempt to install.
+type stopState int
+
+const (
+	notStopped    stopState = iota
+	stoppedOnce             // the program may start again while the place waits for the others
+	stopConfirmed           // no wait without a limit has followed the last stop
+)
+
+func (p *place) reach(state stopState) { p.locked(func() { p.stopped = state }) }
+
+// stopTogether stops the user of the path, and waits until all places of the run have confirmed their stops. It reports
+// whether the task still exists then.
+func (p *place) stopTogether(ctx context.Context, at replication.RestorePlace) (current bool, _ error) {
+	if err := p.stop(ctx, at); err != nil {
+		return false, err
+	}
+	for stale := false; ; stale = true { // only the failed attempt of another place begins a new round
+		p.reach(stoppedOnce)
+		current, waited, err := p.awaitStops(ctx)
+		if !current || err != nil {
+			return false, err
+		}
+		// The wait has no limit, so the host or an operator may have started the program again.
+		if waited || stale {
+			if err := p.stop(ctx, at); err != nil {
+				return false, err
+			}
+		}
+		p.reach(stopConfirmed)
+		current, confirmed, err := p.awaitConfirmations(ctx)
+		if !current || confirmed || err != nil {
+			return current, err
+		}
+	}
+}
+
 // awaitStops waits until all places of the run are stopped. It reports whether the task still exists then, and whether
 // any place was not stopped at first.
 func (p *place) awaitStops(ctx context.Context) (current, waited bool, _ error) {
-	run := p.journal.Run
 	err := p.r.await(ctx, func() bool {
 		current = p.journal.isFor(p.want)
-		pending := p.r.anyPlace(func(o *place) bool { return o.lacksData(run) && !o.stopped })
+		pending := p.anyBefore(stoppedOnce)
 		waited = waited || pending
 		return !current || !pending
 	})
 	return current, waited, err
+}
+
+// awaitConfirmations waits until all places of the run have confirmed their stops, or one has failed. It reports whether
+// the task still exists then.
+func (p *place) awaitConfirmations(ctx context.Context) (current, confirmed bool, _ error) {
+	err := p.r.await(ctx, func() bool {
+		current = p.journal.isFor(p.want)
+		confirmed = !p.anyBefore(stopConfirmed)
+		failed := p.anyBefore(stoppedOnce)
+		return !current || confirmed || failed
+	})
+	return current, confirmed, err
+}
+
+// anyBefore reports whether a place of the run lacks its data, and has not reached a state. The caller holds r.mu.
+func (p *place) anyBefore(state stopState) bool {
+	return p.r.anyPlace(func(o *place) bool { return o.lacksData(p.journal.Run) && o.stopped < state })
 }
 
 // awaitSwaps waits until all places of the run have their restored data, or will not get it.
@@ -38,7 +95,7 @@ func (p *place) lacksData(run string) bool {
 func (p *place) isSwapping(run string) bool {
 	j := p.journal
 	unfinished := j.Run == run && j.Machine == nil && j.Phase == Installing && !j.Placed
-	return unfinished && (p.stopped || j.swapBegun()) && p.failure.count == 0
+	return unfinished && (p.stopped != notStopped || j.swapBegun()) && p.failure.count == 0
 }
 
 // anyPlace reports whether a place matches. The caller holds r.mu.

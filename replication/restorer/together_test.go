@@ -58,11 +58,54 @@ func TestProgramStartsWhileItsPlaceWaits(t *testing.T) {
 			if stopped < 0 || stopFails != (renamed < 0) || !stopFails && renamed < stopped {
 				r.t.Errorf("%s: found %q, expected a rename only after another stop", name, r.events)
 			}
+			if stopFails && !strings.Contains(r.data(), "accounts=old") {
+				r.t.Errorf("%s: found %q, expected the old accounts", name, r.data())
+			}
 			r.failing.Store("stop", false)
 			r.pass(time.Minute)
 			r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
 		})
 	}
+}
+
+// The wait for a second stop that fails has no limit either, so the places take turns at waiting.
+func TestStopsFailInTurn(t *testing.T) {
+	withRig(t, func(r *rig) {
+		tasks := r.withAccounts()
+		r.failing.Store("halt", true)
+		r.start()
+		r.set(tasks...)
+		for _, turn := range [][2]string{{"stop", "halt"}, {"halt", "stop"}, {"stop", "halt"}} {
+			r.failing.Store(turn[0], true)
+			r.failing.Store(turn[1], false)
+			r.pass(time.Minute)
+			if strings.Contains(r.data(), "before") {
+				r.t.Fatalf("data is replaced while %s fails: %q", turn[0], r.events)
+			}
+		}
+		r.failing.Store("stop", false)
+		r.pass(time.Minute)
+		r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
+	})
+}
+
+func TestRunEndsDuringTheSecondStop(t *testing.T) {
+	withRig(t, func(r *rig) {
+		tasks := r.withAccounts()
+		r.failing.Store("halt", true)
+		r.start()
+		r.set(tasks...)
+		r.during.Store("stop", func() {
+			time.Sleep(time.Second) // the other place goes as far as it can
+			r.Set(nil)
+		})
+		r.failing.Store("halt", false)
+		r.pass(time.Minute)
+		r.expect("", "accounts=old data=old")
+		if !r.running {
+			r.t.Errorf("the service is stopped: %q", r.events)
+		}
+	})
 }
 
 func TestVolumeIsMountedWhileItsPlaceWaits(t *testing.T) {
