@@ -55,11 +55,16 @@ func (all Patterns) excludedFolderOf(p Pattern) (_ Pattern, found bool) {
 		by, found := all.excluding(folder)
 		// A pattern for all depths need not apply everywhere, but it must work against the pattern that it undoes.
 		anyDepth := strings.Contains(folder, "**/")
-		if found && (!anyDepth || doublestar.MatchUnvalidated(by.glob, p.glob)) {
+		if found && (!anyDepth || by.namesAtAnyDepth(folder) || doublestar.MatchUnvalidated(by.glob, p.glob)) {
 			return by, true
 		}
 	}
 	return Pattern{}, false
+}
+
+// namesAtAnyDepth reports whether a pattern that matches the glob of a folder does so by its name, wherever that is.
+func (p Pattern) namesAtAnyDepth(folder string) bool {
+	return strings.Contains(p.glob, "**/") && !strings.HasSuffix(folder, "**/")
 }
 
 // includesBelow reports whether a pattern may bring back entries of a folder.

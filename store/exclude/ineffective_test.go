@@ -19,6 +19,9 @@ func TestIneffective(t *testing.T) {
 		{"/users/* !/users/*/keep", "users/a/keep", inFolder},
 		{"* !*.pdf", "docs/a.pdf", inFolder},
 		{"/var/** !/var/**/*.pdf", "var/docs/a.pdf", inFolder},
+		{"cache/ !**/cache/keep", "a/cache/keep", inFolder},
+		{"cache !/var/**/cache/keep", "var/a/cache/keep", inFolder},
+		{"cache/ !**/cache/**/*.pdf", "cache/a.pdf", inFolder},
 		{"!keep.tmp *.tmp", "keep.tmp", overruled},
 		{"!/var/uploads/ /var/*", "var/uploads/a", overruled},
 		{"* !/uploads/", "uploads/a", empty},
@@ -35,6 +38,8 @@ func TestIneffective(t *testing.T) {
 		{"* !*/ !*.pdf", "docs/a.pdf", ""},
 		{"* !/uploads/ !/uploads/**", "uploads/a/b", ""},
 		{"/var/** !/var/uploads/ !/var/uploads/** *.tmp", "var/uploads/a/b", ""},
+		{"**/cache/* !**/cache/keep", "a/cache/keep", ""},
+		{"/*/cache/ keep !**/cache/keep", "cache/keep", ""},
 		{"cache/ *.log !audit.log", "a/audit.log", ""},
 	} {
 		var all Patterns
