@@ -52,3 +52,40 @@ routed edge-b 203.0.113.30
 		}
 	}
 }
+
+// The warning advises to shut down the BGP sessions. The vote of the node shows that they are gone.
+func TestAnnouncerWithoutQuorumReportsNoRoute(t *testing.T) {
+	s := newTale(t)
+	s.run(`site city-a city
+site city-b city
+site remote far standby
+node edge-a city-a bgp
+node edge-b city-b bgp
+node edge-r remote
+service shop active-active
+endpoint city-a+city-b 203.0.113.30 check=a,b
+vip 203.0.113.30
+start
+routed edge-a 203.0.113.30
+routed edge-b 203.0.113.30
++15s`)
+	b := s.m.nodes["edge-b"].s
+	drain := policy.Order{Kind: policy.KindDrain, Key: "node/edge-a", Author: "ann", Reason: "test"}
+	p, err := b.PreviewOrder(drain, s.m.now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	Step(b, Ordered(p.Entries), s.m.now)
+	a := b.ix.nodeOf["edge-a"]
+	b.peers[a].vote.MakesMoves = false
+	for vote, want := range map[policy.HealthState]bool{policy.Up: true, checkFails: true, policy.Unknown: true, policy.Down: false} {
+		for _, r := range b.ix.routes {
+			if r.site == b.ix.nodes[a].site {
+				b.peers[a].states.set(r.own, vote)
+			}
+		}
+		if shares := b.mayShareVIP(a); shares != want {
+			t.Errorf("vote %d: found may share a VIP: %t, expected %t", vote, shares, want)
+		}
+	}
+}

@@ -172,8 +172,16 @@ func (s *State) mayShareVIP(n int) bool {
 		if !s.announcedAt(a, s.ix.nodes[n].site) {
 			return false
 		}
-		unwanted := unknown || s.vipOn(a, n).Withdrawn != ""
+		unwanted := unknown || s.vipOn(a, n).Withdrawn != "" && !s.reportsNoRoute(n, a)
 		return unwanted && len(s.announcing(a)) > 0
+	})
+}
+
+// reportsNoRoute reports whether the vote of node n says that it has no route to a VIP. A route that
+// only an order has withdrawn still counts in a vote, so this needs the end of its BGP sessions.
+func (s *State) reportsNoRoute(n int, a netip.Addr) bool {
+	return slices.ContainsFunc(s.ix.routes, func(r routeInfo) bool {
+		return r.vip == a && r.site == s.ix.nodes[n].site && s.peers[n].states.At(r.own) == policy.Down
 	})
 }
 
