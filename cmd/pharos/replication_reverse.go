@@ -59,6 +59,7 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 	if err != nil {
 		return err
 	}
+	a.warnOfDoubts(ctx, d.Name, next.Source.Name)
 	if dryRun {
 		return a.dryReverse(ctx, d, next)
 	}
@@ -70,6 +71,22 @@ func (a *app) reverse(ctx context.Context, name, from string, dryRun bool) error
 		p.linef("The source of %s is now the store %s.", name, order.Source)
 		p.linef("Next: pharos replication status %s", name)
 	})
+}
+
+// warnOfDoubts prints the doubts about the copy in a store. It must precede the order, which begins a new state.
+func (a *app) warnOfDoubts(ctx context.Context, dataset, store string) {
+	copies, err := a.replicationStatus(ctx, "", dataset)
+	if err != nil { // that must not block the order in a disaster
+		a.errPage().linef("Warning: the state of the copy in %s is not known: %s", store, err)
+	}
+	for _, s := range copies {
+		if s.Target != store {
+			continue
+		}
+		for _, doubt := range s.Doubts() {
+			a.errPage().linef("Warning: %s.", doubt)
+		}
+	}
 }
 
 // moveSource makes the place at a site the source of a dataset with recovery points.
