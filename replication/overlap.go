@@ -8,7 +8,7 @@ import (
 )
 
 // Overlaps reports whether the configuration shows that one of two folders is in the other. Their stores may have different
-// names. It can't see that two host names or a link lead to the same store: see store.Same.
+// names. It can't see that two host names, two accounts or a link lead to the same store: see store.Same.
 func (l Location) Overlaps(other Location) bool {
 	switch {
 	case l.Name == "" || other.Name == "": // the source of recovery points is no store
@@ -33,7 +33,9 @@ func (l Location) path() string {
 
 func (s Settings) sameBucket(other Settings) bool {
 	sameName := s.S3.Bucket != "" && s.S3.Bucket == other.S3.Bucket
-	return sameName && serverOf(s.S3.Endpoint) == serverOf(other.S3.Endpoint)
+	// Each tenant of Ceph RGW has its own names of buckets.
+	sameAccount := s.S3.CredentialsFile == other.S3.CredentialsFile && s.S3.Profile == other.S3.Profile
+	return sameName && sameAccount && serverOf(s.S3.Endpoint) == serverOf(other.S3.Endpoint)
 }
 
 // serverOf returns the host of an endpoint in one spelling, with its port unless that is the default.

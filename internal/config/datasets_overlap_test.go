@@ -14,6 +14,8 @@ stores:
   shop: {s3: {endpoint: "https://s3.example", bucket: shop}}
   twin: {s3: {endpoint: "https://s3.example", bucket: shop}}
   spelled: {s3: {endpoint: "https://S3.example:443/", bucket: shop}}
+  tenant: {s3: {endpoint: "https://s3.example", bucket: shop, credentials_file: tenant.credentials}}
+  profile: {s3: {endpoint: "https://s3.example", bucket: shop, credentials_file: tenant.credentials, profile: other}}
   port: {s3: {endpoint: "https://s3.example:9000", bucket: shop}}
   bucket: {s3: {endpoint: "https://s3.example", bucket: shop-copy}}
   files: {site: city-a, dir: /srv/files}
@@ -32,6 +34,8 @@ datasets: `
 		"{a: {from: files/a, to: [beside, away]}}": nil,
 		"{a: {from: shop/a, to: [port, bucket]}}":  nil,
 		"{a: {from: shop/a, to: twin/a-copy}}":     nil,
+		"{a: {from: shop/a, to: tenant}}":          nil,
+		"{a: {from: tenant/a, to: profile}}":       nil,
 
 		"{a: {from: port/a, to: shop/all}, b: {from: port/b, to: twin/all}}": {"found twin/all, which overlaps with the copy of dataset a in the store shop"},
 	} {
