@@ -73,13 +73,23 @@ func (r *restores) try(ctx context.Context, all []Restore, status policy.Status)
 		if errors.Is(err, restorer.ErrNoAnswer) { // a rescue has nothing to lose, but a restore in place stops production
 			o = words.NewObstacle(fmt.Sprintf("node %s was asked to open that state, but %v", place.Node, err), "see its log, and pharos cluster status").VitalIf(r.run.inPlace())
 		}
-		if _, is := errors.AsType[restorer.ProcessorError](err); is { // a rescue goes on: only a defined machine can be edited
-			o = words.Failure("node "+place.Node+" can't start a machine with its processor", err).
-				Until("choose a processor that both hosts have with virsh edit, and make a recovery point. In a failover, edit it there after the step promote")
+		if _, is := errors.AsType[restorer.ProcessorError](err); is {
+			o = r.processorObstacle(place.Node, err)
 		}
 		list = append(list, o.Of(Instance{all[i].Dataset, r.run.To}.String()))
 	}
 	return list
+}
+
+// processorObstacle is not vital, not even in place: all recovery points may have that processor, and an operator can edit
+// only a defined machine.
+func (r *restores) processorObstacle(node string, err error) words.Obstacle {
+	text := "node " + node + " can't start a test machine with its processor"
+	if r.run.inPlace() && !r.run.Planned() {
+		text += ", but the run shuts the present machine down"
+	}
+	return words.Failure(text, err).Until("remove the cause. If it is the processor, choose one that this host has with virsh edit, " +
+		"and make a recovery point. In a failover, edit it there after the step promote")
 }
 
 func (r *restores) askPlaces(ctx context.Context, all []Restore, status policy.Status) []error {

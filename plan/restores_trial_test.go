@@ -24,7 +24,8 @@ func TestTrialComesBeforeTheFence(t *testing.T) {
 	}{
 		"a failed rescue":                {withFiles, Failover, errors.New("no pack"), "obstacle: uploads at remote: node edge-r2 can't restore that state: no pack"},
 		"a rescue without the processor": {withFiles, Failover, restorer.ProcessorError("no avx"), "\nuploads at remote: node edge-r2 can't start"},
-		"a planned run without it":       {withFiles, Switchover, restorer.ProcessorError("no avx"), "obstacle: uploads at remote: node edge-r2 can't start"},
+		"a planned run without it":       {withFiles, Switchover, restorer.ProcessorError("no avx"), "obstacle: uploads at remote: node edge-r2 can't start a test machine"},
+		"a run in place without it":      {inPlace(withFiles), Failover, restorer.ProcessorError("no avx"), "\nuploads at city-a: node edge-a can't start a test machine with its processor, but the run shuts"},
 
 		"a silent rescue":       {withFiles, Failover, restorer.ErrNoAnswer, "\nuploads at remote: node edge-r2 was asked"},
 		"a silent planned run":  {withFiles, Switchover, restorer.ErrNoAnswer, "obstacle: uploads at remote: node edge-r2 was asked"},

@@ -33,7 +33,7 @@ type TrialResult struct {
 	Transient bool `json:"transient,omitempty"`
 	// Damaged reports that the recovery point lacks data.
 	Damaged bool `json:"damaged,omitempty"`
-	// Processor is the reason why the host can't start the processor of a machine. It is no Error, which would stop a rescue.
+	// Processor is the reason why the host can't start a test machine. It is no Error, which would stop a rescue.
 	Processor string `json:"processor,omitzero"`
 }
 
@@ -42,6 +42,8 @@ const (
 	maxTrials = 16
 	// trialTimeout limits the time without progress of a trial.
 	trialTimeout = time.Minute
+	// processorTimeout limits the test of a processor. A rescue waits 15 s for its own trial and the one before it.
+	processorTimeout = 5 * time.Second
 )
 
 // SetTrials replaces the questions. It ignores those for other places.
@@ -120,30 +122,49 @@ func (p *place) validateMachine(ctx context.Context, want desired, c replication
 		return err
 	}
 	defer stored.Close()
-	return withLibvirt(ctx, want.dataset.Machine().Hypervisors[want.at.Node], func(_ context.Context, h *machine.Hypervisor) error {
+	uri := want.dataset.Machine().Hypervisors[want.at.Node]
+	err = withLibvirt(ctx, uri, func(_ context.Context, h *machine.Hypervisor) error {
 		name := p.name + replication.DrillMark + "check" // no pattern matches it
-		if err := machine.Validate(h, stored, want.at.Machine, name, p.r.socketOf("check")); err != nil {
-			return err
-		}
-		return p.tryProcessor(h, stored, want.at.Machine, name)
+		return machine.Validate(h, stored, want.at.Machine, name, p.r.socketOf("check"))
 	})
+	if err != nil {
+		return err
+	}
+	definition, err := machine.ProcessorTrial(stored, want.at.Machine)
+	if err != nil {
+		return err
+	}
+	return p.tryProcessor(ctx, uri, definition)
 }
 
-// ProcessorError is the error of a trial whose only fault is that the host can't start the processor of a machine.
+// ProcessorError is the error of a trial whose only fault is that the host can't start a test machine with the processor of
+// the stored one. The cause may be another, such as a hook of libvirt.
 type ProcessorError string
 
 func (e ProcessorError) Error() string { return string(e) }
 
-// tryProcessor starts the processor of a machine once. Dry runs repeat, and the host keeps its processor while the node runs.
-func (p *place) tryProcessor(h *machine.Hypervisor, stored *machine.Stored, at machine.Place, name string) error {
-	definition, err := machine.ProcessorTrial(stored, at)
-	if err != nil || definition == "" || definition == p.processor {
-		return err
+// tryProcessor starts a machine.ProcessorTrial once. Dry runs repeat, and the host keeps its processor while the node runs.
+func (p *place) tryProcessor(ctx context.Context, uri machine.URI, definition string) error {
+	if definition == "" || definition == p.processor {
+		return nil
 	}
-	if err := machine.Try(h, definition, name); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, processorTimeout)
+	defer cancel()
+	err := withLibvirt(ctx, uri, func(_ context.Context, h *machine.Hypervisor) error {
+		name := p.name + replication.DrillMark + "cpu" // a leftover with the name of Validate would stop a rescue
+		if err := machine.EndTry(h, name); err != nil {
+			return err
+		}
+		return machine.Try(h, definition, name)
+	})
+	switch {
+	case err == nil:
+		p.processor = definition
+	case ctx.Err() != nil: // that proves nothing, and a planned run starts the whole machine before it fences
+		p.log.Warn("the processor of the machine is untested, because its test machine has not started and ended in time", "limit", processorTimeout)
+	default:
 		return ProcessorError(err.Error())
 	}
-	p.processor = definition
 	return nil
 }
 

@@ -4,9 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/scloudstack/pharos/machine"
 )
 
 // asker returns a node with the role plan whose reports reach the rig at once, unless it is cut off.
@@ -38,6 +42,24 @@ func TestTrialChangesNothing(t *testing.T) {
 		r.expectEvents("try", "try")
 		r.expect("", "data=old")
 	})
+}
+
+// A test machine that hangs says nothing about its processor, and must leave a rescue the time for its own trial.
+func TestSilentLibvirtIsNoFaultOfTheProcessor(t *testing.T) {
+	t.Parallel()
+	socket := t.TempDir() + "/s"
+	silent, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = silent.Close() }()
+	rescue, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	defer cancel()
+	p := &place{log: slog.New(slog.DiscardHandler)}
+	err = p.tryProcessor(rescue, machine.URI("qemu+unix:///system?socket="+socket), "<domain/>")
+	if err != nil || rescue.Err() != nil || p.processor != "" {
+		t.Errorf("found the errors %v and %v and the tested processor %q, expected none", err, rescue.Err(), p.processor)
+	}
 }
 
 func TestTrialMapsOwners(t *testing.T) {
