@@ -249,7 +249,7 @@ func (r *datasets) synced(ctx context.Context, d replication.Dataset) Condition 
 	at := r.copyAt(d, r.run.To)
 	c.remarks = append(at.AwaitedFiles(timeOfDay), at.LateFiles()...)
 	if changed > 0 {
-		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move, unless they change at both sites")
+		c.remarks = append(c.remarks, d.Name+" still gets files in spite of the fence: the last ones follow after the move, unless they become conflicts")
 	}
 	return c
 }

@@ -77,7 +77,7 @@ func TestAwaitedFiles(t *testing.T) {
 		{Site: "city-a", After: moved.Add(-8 * time.Second)}, {Site: "reached", After: moved.Add(time.Second)},
 	}}
 	s.Direction.Since = moved
-	want := []string{"uploads may still lack the files written at city-a after 03:12:01: they follow when a copy reaches that site"}
+	want := []string{"uploads may still lack the files written at city-a after 03:12:01: they follow when a copy reaches that site, unless they become conflicts"}
 	if got := s.AwaitedFiles(timeOfDay); !slices.Equal(got, want) {
 		t.Errorf("found %q, expected %q", got, want)
 	}

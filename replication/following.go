@@ -7,6 +7,7 @@ import (
 
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/policy/words"
+	"github.com/scloudstack/pharos/store"
 )
 
 // Awaited is a former source whose last files a copy may lack.
@@ -34,7 +35,7 @@ func (s Status) AwaitedFiles(clock func(time.Time) string) (remarks []string) {
 	for _, a := range s.Awaited {
 		if a.After.Before(s.Direction.Since) {
 			files := policy.FilesAfter(policy.SiteID(a.Site), a.After, clock)
-			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site", s.Dataset, files))
+			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site, unless they become conflicts", s.Dataset, files))
 		}
 	}
 	return remarks
@@ -58,8 +59,9 @@ func (s Status) LostChanges() []string {
 	if !s.HasConflictsIn(s.Target) {
 		return nil
 	}
-	const text = "changes of %s in %s lost a conflict, so %s lacks them: merge the versions that 'pharos replication status %[1]s' lists"
-	return []string{fmt.Sprintf(text, s.Dataset, s.Target, s.Source)}
+	const text = "changes of %s in %s lost a conflict, so %s lacks them: merge all files in %sconflicts/ there, " +
+		"and then discard them as 'pharos replication status %[1]s' says"
+	return []string{fmt.Sprintf(text, s.Dataset, s.Target, s.Source, store.Folder)}
 }
 
 // Doubts returns the warnings for a move to a copy that may differ from its source although its runs are complete, or none.

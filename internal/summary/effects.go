@@ -49,7 +49,7 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 		text := fmt.Sprintf("primary at %s; no data was lost%s", words.And(d.Writes.Sites), policy.UnlessCrashed(d.Failover.CrashUnsafe))
 		list = append(list, Effect{Name: d.Database, Text: text})
 	}
-	const follow = "follow when it returns, unless they change at both sites; rows can name them until then"
+	const follow = "follow when it returns, unless they become conflicts; rows can name them until then"
 	for _, d := range v.datasets {
 		if after, awaited := d.Awaited[site]; awaited {
 			files := policy.FilesAfter(site, after, v.clock)

@@ -40,7 +40,7 @@ func TestLostSiteExplainsItsEffects(t *testing.T) {
 	}
 	want := []string{
 		"s000 is up at city-b, without redundancy. Outage: 4.2s.", "orders: primary at city-b; no data was lost, unless MyISAM tables have lost rows in a crash",
-		"uploads: now copied from city-b; files written at city-a after 11:58:51 UTC follow when it returns, unless they change at both sites; rows can name them until then", "Link fails",
+		"uploads: now copied from city-b; files written at city-a after 11:58:51 UTC follow when it returns, unless they become conflicts; rows can name them until then", "Link fails",
 	}
 	if diff := cmp.Diff(want, words.Each(s.Problems[1].Effects, Effect.String)); diff != "" {
 		t.Error(diff)
@@ -55,7 +55,7 @@ func TestMissingFilesAreNamedBeforeTheirCopyTurns(t *testing.T) {
 	answerWith(&st, 1)
 	datasets := []policy.DatasetStatus{{Dataset: "uploads", Service: "s000", Source: "city-a"}, {Dataset: "mail", Service: "other", Source: "city-a"}}
 	s := New(st, []NodeReport{{Node: st.Node, Datasets: datasets}})
-	want := []string{"s000 is up at city-b, without redundancy.", "uploads: the last files written at city-a follow when it returns, unless they change at both sites; rows can name them until then"}
+	want := []string{"s000 is up at city-b, without redundancy.", "uploads: the last files written at city-a follow when it returns, unless they become conflicts; rows can name them until then"}
 	if diff := cmp.Diff(want, words.Each(s.Problems[0].Effects, Effect.String)); diff != "" {
 		t.Error(diff)
 	}
