@@ -95,7 +95,8 @@ func (p *place) lacksData(run string) bool {
 func (p *place) isSwapping(run string) bool {
 	j := p.journal
 	unfinished := j.Run == run && j.Machine == nil && j.Phase == Installing && !j.Placed
-	return unfinished && (p.stopped != notStopped || j.swapBegun()) && p.failure.count == 0
+	mayHaveTask := !p.want.known // after a crash
+	return unfinished && (p.stopped != notStopped || j.swapBegun() || mayHaveTask) && p.failure.count == 0
 }
 
 // anyPlace reports whether a place matches. The caller holds r.mu.

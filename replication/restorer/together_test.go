@@ -147,6 +147,11 @@ func TestCrashAtEachPointOfTwoPlaces(t *testing.T) {
 			r.set(tasks...)
 			r.stop()
 			crashed, r.left = r.left < 0, -1
+			r.during.Store("start", func() {
+				if found := r.data(); found != "accounts=new accounts.before-a=old "+replaced {
+					r.t.Errorf("after a crash at operation %d, the service starts on %q", n, found)
+				}
+			})
 			r.start()
 			r.set(tasks...)
 			r.expect(Installed, "accounts=new accounts.before-a=old "+replaced)
