@@ -21,6 +21,12 @@ func (l Location) Overlaps(other Location) bool {
 	return false
 }
 
+// MayOverlap reports whether two folders overlap if their credentials belong to one account. Each tenant of Ceph RGW has its
+// own names of buckets.
+func (l Location) MayOverlap(other Location) bool {
+	return l.sameBucketName(other.Settings) && l.PrefixOverlaps(other)
+}
+
 // PrefixOverlaps reports whether two folders would overlap if they were in the same store.
 func (l Location) PrefixOverlaps(other Location) bool { return beginAlike(l.Prefix, other.Prefix) }
 
@@ -32,10 +38,13 @@ func (l Location) path() string {
 }
 
 func (s Settings) sameBucket(other Settings) bool {
-	sameName := s.S3.Bucket != "" && s.S3.Bucket == other.S3.Bucket
-	// Each tenant of Ceph RGW has its own names of buckets.
 	sameAccount := s.S3.CredentialsFile == other.S3.CredentialsFile && s.S3.Profile == other.S3.Profile
-	return sameName && sameAccount && serverOf(s.S3.Endpoint) == serverOf(other.S3.Endpoint)
+	return sameAccount && s.sameBucketName(other)
+}
+
+func (s Settings) sameBucketName(other Settings) bool {
+	sameName := s.S3.Bucket != "" && s.S3.Bucket == other.S3.Bucket
+	return sameName && serverOf(s.S3.Endpoint) == serverOf(other.S3.Endpoint)
 }
 
 // serverOf returns the host of an endpoint in one spelling, with its port unless that is the default.

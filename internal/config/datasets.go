@@ -134,14 +134,20 @@ func (r *settingsReader) validateTargetFolder(n *yamlNode, d replication.Dataset
 		}
 		return " in the store " + other.Name
 	}
+	const unlessTenants = "use another folder, unless their credentials belong to tenants with buckets of their own"
 	if t.Overlaps(d.Source) {
 		r.errorf(n, "found %s, which overlaps with the source%s: expected another store or folder", n.describe(), inStore(d.Source))
+	} else if t.MayOverlap(d.Source) {
+		r.warnf(n, "found %s, which may overlap with the source%s: %s", n.describe(), inStore(d.Source), unlessTenants)
 	}
 	for _, other := range used {
 		if t.Overlaps(other.Location) {
 			r.errorf(n, "found %s, which overlaps with the copy of dataset %s%s: expected another folder, such as %s/%s/",
 				n.describe(), other.dataset, inStore(other.Location), t.Name, d.Name)
 			return
+		}
+		if t.MayOverlap(other.Location) {
+			r.warnf(n, "found %s, which may overlap with the copy of dataset %s%s: %s", n.describe(), other.dataset, inStore(other.Location), unlessTenants)
 		}
 	}
 }

@@ -24,18 +24,19 @@ stores:
   away: {site: city-b, dir: /srv/files}
   everywhere: {site: city-b, dir: /srv/files, shared: true}
 datasets: `
-	overlap := regexp.MustCompile(`found \S+ which overlaps with [^:]+`)
+	overlap := regexp.MustCompile(`found \S+ which (overlaps|may overlap) with [^:]+`)
 	for datasets, want := range map[string][]string{
-		"{a: {from: shop/a, to: twin}}":            {"found twin, which overlaps with the source in the store shop"},
-		"{a: {from: shop, to: spelled/copy}}":      {"found spelled/copy, which overlaps with the source in the store shop"},
-		"{a: {from: port/a, to: [shop, twin]}}":    {"found twin, which overlaps with the copy of dataset a in the store shop"},
-		"{a: {from: files/a, to: inside}}":         {"found inside, which overlaps with the source in the store files"},
-		"{a: {from: files/a, to: everywhere}}":     {"found everywhere, which overlaps with the source in the store files"},
-		"{a: {from: files/a, to: [beside, away]}}": nil,
-		"{a: {from: shop/a, to: [port, bucket]}}":  nil,
-		"{a: {from: shop/a, to: twin/a-copy}}":     nil,
-		"{a: {from: shop/a, to: tenant}}":          nil,
-		"{a: {from: tenant/a, to: profile}}":       nil,
+		"{a: {from: shop/a, to: twin}}":              {"found twin, which overlaps with the source in the store shop"},
+		"{a: {from: shop, to: spelled/copy}}":        {"found spelled/copy, which overlaps with the source in the store shop"},
+		"{a: {from: port/a, to: [shop, twin]}}":      {"found twin, which overlaps with the copy of dataset a in the store shop"},
+		"{a: {from: files/a, to: inside}}":           {"found inside, which overlaps with the source in the store files"},
+		"{a: {from: files/a, to: everywhere}}":       {"found everywhere, which overlaps with the source in the store files"},
+		"{a: {from: files/a, to: [beside, away]}}":   nil,
+		"{a: {from: shop/a, to: [port, bucket]}}":    nil,
+		"{a: {from: shop/a, to: twin/a-copy}}":       nil,
+		"{a: {from: shop/a, to: tenant/b}}":          nil,
+		"{a: {from: shop/a, to: tenant}}":            {"found tenant, which may overlap with the source in the store shop"},
+		"{a: {from: port/a, to: [tenant, profile]}}": {"found profile, which may overlap with the copy of dataset a in the store tenant"},
 
 		"{a: {from: port/a, to: shop/all}, b: {from: port/b, to: twin/all}}": {"found twin/all, which overlaps with the copy of dataset a in the store shop"},
 	} {
