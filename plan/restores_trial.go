@@ -65,7 +65,8 @@ func (r *restores) try(ctx context.Context, all []Restore, status policy.Status)
 		r.trials = trials{all, results, time.Now()}
 	}
 	for i, err := range r.trials.errors {
-		if err == nil {
+		untested := errors.Is(err, restorer.ErrProcessorUntested)
+		if err == nil || untested && r.run.Planned() { // a planned run starts the whole machine before it fences
 			continue
 		}
 		place, _ := r.plan.restorable(all[i].Dataset).PlaceAt(string(r.run.To))
@@ -75,6 +76,9 @@ func (r *restores) try(ctx context.Context, all []Restore, status policy.Status)
 		}
 		if _, is := errors.AsType[restorer.ProcessorError](err); is {
 			o = r.processorObstacle(place.Node, err)
+		}
+		if untested {
+			o = words.NewObstacle(fmt.Sprintf("node %s may lack its processor: %v", place.Node, err), "repeat the dry run")
 		}
 		list = append(list, o.Of(Instance{all[i].Dataset, r.run.To}.String()))
 	}

@@ -24,6 +24,7 @@ func TestTrialComesBeforeTheFence(t *testing.T) {
 	}{
 		"a failed rescue":                {withFiles, Failover, errors.New("no pack"), "obstacle: uploads at remote: node edge-r2 can't restore that state: no pack"},
 		"a rescue without the processor": {withFiles, Failover, restorer.ProcessorError("no avx"), "\nuploads at remote: node edge-r2 can't start"},
+		"an untested processor":          {withFiles, Failover, restorer.ErrProcessorUntested, "\nuploads at remote: node edge-r2 may lack its processor"},
 		"a planned run without it":       {withFiles, Switchover, restorer.ProcessorError("no avx"), "obstacle: uploads at remote: node edge-r2 can't start a test machine"},
 		"a run in place without it":      {inPlace(withFiles), Failover, restorer.ProcessorError("no avx"), "\nuploads at city-a: node edge-a can't start a test machine with its processor, but the run shuts"},
 

@@ -35,6 +35,8 @@ type TrialResult struct {
 	Damaged bool `json:"damaged,omitempty"`
 	// Processor is the reason why the host can't start a test machine. It is no Error, which would stop a rescue.
 	Processor string `json:"processor,omitzero"`
+	// ProcessorUntested stands for ErrProcessorUntested.
+	ProcessorUntested bool `json:"processor_untested,omitzero"`
 }
 
 const (
@@ -84,6 +86,8 @@ func (p *place) answerTrials(ctx context.Context) {
 		err := p.try(ctx, next.Choice)
 		if lacking, is := errors.AsType[ProcessorError](err); is {
 			result.Processor = shorten(lacking)
+		} else if errors.Is(err, ErrProcessorUntested) {
+			result.ProcessorUntested = true
 		} else if err != nil {
 			result.Error, result.Transient = shorten(err), replication.IsTransient(err)
 			result.Damaged = replication.IsDamage(err)
@@ -143,6 +147,9 @@ type ProcessorError string
 
 func (e ProcessorError) Error() string { return string(e) }
 
+// ErrProcessorUntested is the error of a trial whose only fault is that the test machine was too slow.
+var ErrProcessorUntested = errors.New("its test machine has not started and ended in time")
+
 // tryProcessor starts a machine.ProcessorTrial once. Dry runs repeat, and the host keeps its processor while the node runs.
 func (p *place) tryProcessor(ctx context.Context, uri machine.URI, definition string) error {
 	if definition == "" || definition == p.processor {
@@ -160,8 +167,8 @@ func (p *place) tryProcessor(ctx context.Context, uri machine.URI, definition st
 	switch {
 	case err == nil:
 		p.processor = definition
-	case ctx.Err() != nil: // that proves nothing, and a planned run starts the whole machine before it fences
-		p.log.Warn("the processor of the machine is untested, because its test machine has not started and ended in time", "limit", processorTimeout)
+	case ctx.Err() != nil: // that proves nothing
+		return ErrProcessorUntested
 	default:
 		return ProcessorError(err.Error())
 	}
@@ -227,6 +234,8 @@ func (a *Asker) Try(ctx context.Context, site string, c replication.Choice) erro
 				return errors.New(s.Trials[i].Error)
 			case s.Trials[i].Processor != "":
 				return ProcessorError(s.Trials[i].Processor)
+			case s.Trials[i].ProcessorUntested:
+				return ErrProcessorUntested
 			default:
 				return nil
 			}

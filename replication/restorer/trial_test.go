@@ -57,8 +57,8 @@ func TestSilentLibvirtIsNoFaultOfTheProcessor(t *testing.T) {
 	defer cancel()
 	p := &place{log: slog.New(slog.DiscardHandler)}
 	err = p.tryProcessor(rescue, machine.URI("qemu+unix:///system?socket="+socket), "<domain/>")
-	if err != nil || rescue.Err() != nil || p.processor != "" {
-		t.Errorf("found the errors %v and %v and the tested processor %q, expected none", err, rescue.Err(), p.processor)
+	if !errors.Is(err, ErrProcessorUntested) || rescue.Err() != nil || p.processor != "" {
+		t.Errorf("found the errors %v and %v and the tested processor %q, expected only that it is untested", err, rescue.Err(), p.processor)
 	}
 }
 
