@@ -20,6 +20,7 @@ const (
 	linkRemedy     = "make each of those folders a dataset of its own, unless its files do not matter"
 	volumeRemedy   = "make each volume a store with a dataset of its own, and exclude it from this one"
 	databaseRemedy = "keep that data in PostgreSQL or MariaDB, or exclude it, and back up a snapshot or a dump"
+	mailboxRemedy  = "after each move or restore, change the UIDVALIDITY of each mailbox with doveadm mailbox update"
 )
 
 // systemFolders have no data of applications. Each host has its own, and packages link to them.
@@ -97,7 +98,10 @@ func unfitEntries(ctx context.Context, ds replication.Dataset, folder string, co
 	}
 	defer top.Close()
 	excludes := func(path string) bool { return path == store.Folder || ds.Exclude.Match(path) }
-	links, databases, _ := safepath.Find(ctx, top, excludes, isOfEmbeddedDatabase) // a run reports the folders that it can't read
+	unfit := func(path string) bool { return isOfEmbeddedDatabase(path) || isOfDovecot(path) }
+	links, files, _ := safepath.Find(ctx, top, excludes, unfit) // a run reports the folders that it can't read
+	databases := slices.DeleteFunc(slices.Clone(files), isOfDovecot)
+	mailboxes := slices.DeleteFunc(files, isOfEmbeddedDatabase)
 
 	// Such a link is often left when a part of the data has moved to a larger disk.
 	links = slices.DeleteFunc(links, func(link string) bool { return !leadsOutside(filepath.Join(folder, link), covered) })
@@ -110,6 +114,10 @@ func unfitEntries(ctx context.Context, ds replication.Dataset, folder string, co
 	if len(databases) > 0 && !hasSnapshot {
 		text := fmt.Sprintf("it seems to have an embedded database, in %s: while that runs, its copies and backups can be damaged unnoticed", examples(databases))
 		findings = append(findings, Finding{Result: Warning, Text: text, Remedy: databaseRemedy})
+	}
+	if len(mailboxes) > 0 {
+		text := fmt.Sprintf("it has mailboxes of Dovecot, in %s: an older copy gives out UIDs again, so clients can delete the wrong mail", examples(mailboxes))
+		findings = append(findings, Finding{Result: Warning, Text: text, Remedy: mailboxRemedy})
 	}
 	if ctx.Err() != nil {
 		findings = append(findings, notTested("not all of its folders were read in time", "raise --timeout"))
@@ -129,6 +137,12 @@ var databaseEndings = []string{".sqlite", ".sqlite3", "-wal", ".db-journal", "lo
 
 func isOfEmbeddedDatabase(path string) bool {
 	return slices.ContainsFunc(databaseEndings, func(ending string) bool { return strings.HasSuffix(path, ending) })
+}
+
+// isOfDovecot reports whether a file has the next UID of a mailbox (RFC 9051, section 2.3.1.1).
+func isOfDovecot(path string) bool {
+	name := filepath.Base(path)
+	return name == "dovecot-uidlist" || name == "dovecot.index.log"
 }
 
 // leadsOutside reports whether a link leads to a folder that is in none of the covered ones.

@@ -46,6 +46,21 @@ datasets: {files: {from: east, to: west, exclude: [cache/]}}`)
 		row{"contents of files", Warning, "it seems to have an embedded database, in app.db-wal and kahadb/db.redo: ...", databaseRemedy})
 }
 
+func TestMailboxOfDovecotInADataset(t *testing.T) {
+	t.Parallel()
+	f := newFolder(t)
+	for _, name := range []string{"east/ann/dovecot-uidlist", "east/bob/dovecot.index.log", "west/.keep"} {
+		f.write(name, "text")
+	}
+	in := f.load(f.pair("probe, replicate") + `
+stores: {east: {node: a, dir: $DIR/east}, west: {node: a, dir: $DIR/west}}
+datasets: {files: {from: east, to: west}}`)
+	expect(t, in, "stores",
+		row{"source of files", OK, "east can be listed", ""},
+		row{"west", OK, "can be written: ...", ""},
+		row{"contents of files", Warning, "it has mailboxes of Dovecot, in ann/dovecot-uidlist and bob/dovecot.index.log: ...", mailboxRemedy})
+}
+
 func TestVolumeInsideOfADataset(t *testing.T) {
 	tier.System(t)
 	f := newFolder(t)
