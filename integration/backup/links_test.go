@@ -31,7 +31,7 @@ func TestRebuildOfMariaDBFollowsNoLinksAsRoot(t *testing.T) {
 	folder, secret := newSecretOfRoot(t)
 	rebuild := func(datadir string, args ...string) (string, error) {
 		settings := "datadir=" + datadir + "; options=" + own + "/rebuild.cnf; login=(--user=root --socket=" + m.dir + "/sock)\n" +
-			"stop() { :; }; start() { :; }; client() { echo 1; }; backup() { \"$0\" --stream; }\n"
+			"stop() { :; }; start() { :; }; client() { grep -q @@innodb_ || echo 1; }; backup() { \"$0\" --stream; }\n"
 		testkit.WriteFiles(t, own, map[string]string{"settings": settings})
 		cmd := exec.Command("../../deploy/databases/rebuild-mariadb", args...)
 		cmd.Env = append(os.Environ(), "REBUILD_SETTINGS="+own+"/settings")
