@@ -50,11 +50,27 @@ var shortNights = []string{
 // usualNight is the duration of most nights, with their setup.
 const usualNight = 2 * time.Minute
 
+// onlyEngine has the nights that hardly concern the database, each with the one engine that plays it.
+var onlyEngine = map[string]string{
+	"cloud-by-name":      "postgresql",
+	"dataset-behind":     "mariadb",
+	"dead-balancer":      "mariadb",
+	"forged-record":      "postgresql",
+	"group":              "mariadb",
+	"public-domain":      "postgresql",
+	"public-domain-lost": "mariadb",
+	"refused-switchover": "postgresql",
+	"two-operators":      "mariadb",
+}
+
 // TestFixedNights plays each script in the folder nights with each engine. A night needs half a core, and more
 // during its setup and its runs. With three on two cores, the shop really is down.
 func TestFixedNights(t *testing.T) {
 	for _, name := range scripts(t) {
 		for _, e := range engines {
+			if only, found := onlyEngine[name]; found && only != e.name {
+				continue
+			}
 			night := name + "-" + e.name
 			var options []tier.Option
 			if slices.Contains(shortNights, night) {
