@@ -56,7 +56,7 @@ test-all: ## check, test, race and test-system, each to its end
 soak: peers ## long scenarios and new seeds; as root [MINUTES=60] [SINCE=COMMIT] [ONLY=PATTERN] [SEED=N] [CORES=N]
 	@$(RUNNER) -minutes $(or $(MINUTES),0) -since "$(SINCE)" $(if $(CORES),-cores $(CORES)) soak
 
-soak-status: ## list the scenarios that failed, never ran, or last ran over 14 days ago [SINCE=COMMIT]
+soak-status: ## list the scenarios that failed, never ran, or last ran over 14 days ago [SINCE=COMMIT] [ONLY=PATTERN]
 	@$(RUNNER) -since "$(SINCE)" soak-status
 
 bench: peers ## limits on speed, and comparisons with peers; as root, on an idle machine [ONLY=PATTERN]

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -174,6 +175,11 @@ func (h history) problems(scenario string, p period) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%-13s %s (commit %s, %s)", "too old", scenario, last.commit, last.date.Format(time.DateOnly)))
 	}
 	return lines
+}
+
+// selected returns the entries whose scenario matches a pattern.
+func (h history) selected(only *regexp.Regexp) history {
+	return slices.DeleteFunc(slices.Clone(h), func(e entry) bool { return !only.MatchString(e.scenario) })
 }
 
 // nights returns how many nights of soak in a period were judged, how many of them had no false statement,

@@ -239,6 +239,9 @@ func TestNights(t *testing.T) {
 	if judged, truthful, unused := h.nights(recently(today)); judged != 2 || truthful != 1 || !slices.Equal(unused, []string{"b"}) {
 		t.Errorf("found %d of %d and the unused rules %q, expected 1 of 2 and b", truthful, judged, unused)
 	}
+	if judged, truthful, _ := h.selected(regexp.MustCompile("first")).nights(recently(today)); judged != 1 || truthful != 1 {
+		t.Errorf("with a selection: found %d of %d, expected 1 of 1", truthful, judged)
+	}
 }
 
 func TestDamagedHistory(t *testing.T) {

@@ -200,7 +200,7 @@ func (r *runner) soakStatus(ctx context.Context) error {
 			known++
 		}
 	}
-	judged, truthful, unused := r.history.nights(p)
+	judged, truthful, unused := r.history.selected(r.only).nights(p)
 	for _, rule := range unused {
 		lines = append(lines, fmt.Sprintf("%-13s the rule %s of the shop's judge", "never applied", rule))
 	}
