@@ -39,14 +39,15 @@ type root struct {
 func newRoot(t *testing.T) *root {
 	t.Helper()
 	cache := cmp.Or(os.Getenv("PHAROS_CACHE"), "/var/cache/pharos")
+	release := cmp.Or(os.Getenv("DEBIAN"), "bookworm")
 	const packages = "bind9-dnsutils,man-db,rpm,sudo,systemd"
 	r := &root{t: t, dir: t.TempDir()}
 	shell(t, r.dir, `mkdir -p "$(dirname "$1")"
-		flock "$1.lock" sh -ec '[ -e "$0" ] || { mmdebstrap --variant=apt --format=tar --include=$1 bookworm "$0.new"; mv "$0.new" "$0"; }' "$1" "$2"
+		flock "$1.lock" sh -ec '[ -e "$0" ] || { mmdebstrap --variant=apt --format=tar --include=$1 $2 "$0.new"; mv "$0.new" "$0"; }' "$1" "$2" "$4"
 		tar --numeric-owner -xf "$1"
 		chmod 755 .
 		cp -r "$3" dist`,
-		filepath.Join(cache, "bookworm-"+packages+".tar"), packages, testkit.Path(t, "dist"))
+		filepath.Join(cache, release+"-"+packages+".tar"), packages, testkit.Path(t, "dist"), release)
 	var err error
 	r.net, err = host.New("debian")
 	if err != nil {
