@@ -1,4 +1,4 @@
-# A tag builds the packages, the images and their checksums, tests them, and publishes them as a release.
+# A tag looks for known vulnerabilities, builds the packages, the images and their checksums, tests them, and publishes them as a release.
 name: release
 
 on:
@@ -24,6 +24,7 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           awk -v version="${version%%-*}" '/^## / { inside = $2 == version; next } inside' CHANGELOG.md >"$RUNNER_TEMP/notes.md"
           test -s "$RUNNER_TEMP/notes.md"
+      - run: make audit
       - run: |
           sudo git config --system safe.directory "$PWD"
           sudo env "PATH=$PATH" .ci/run test-packages
