@@ -68,6 +68,9 @@ var ErrUntrusted = errors.New("the control record can't be trusted")
 // that while another write is under way, and some servers always.
 const conflictPause = time.Second
 
+// mostRefusals is the number of refused writes of one version of a record, after which the store counts as faulty.
+const mostRefusals = 5
+
 var errUnchanged = errors.New("the store refuses to replace the control record under the right condition: run pharos doctor stores")
 
 // Records reads and writes the versions of the record of a lease. LeaseFile documents the methods.
@@ -96,6 +99,7 @@ type Lease struct {
 	now       LeaseRecord
 	stored    Object    // the object with this record
 	renewed   time.Time // when the last successful write was sent
+	refusals  int       // of writes that were to replace stored
 }
 
 // NewLease returns a lease that is ready for Run.
@@ -245,9 +249,16 @@ func (l *Lease) release() {
 func (l *Lease) read(ctx context.Context) error {
 	now, stored, err := l.Records.Read(ctx)
 	if err == nil {
+		if stored.ETag != l.stored.ETag {
+			l.refusals = 0
+		}
 		l.now, l.stored = now, stored
 	}
-	if !errors.Is(err, context.Canceled) { // the end of the task is no fault of the store
+	switch {
+	case errors.Is(err, context.Canceled): // the end of the task is no fault of the store
+	case err == nil && l.refusals >= mostRefusals: // nobody can own the lease, although each read succeeds
+		l.Seen(now, errUnchanged)
+	default:
 		l.Seen(now, err)
 	}
 	return err
@@ -264,8 +275,12 @@ func (l *Lease) write(ctx context.Context, next LeaseRecord) error {
 	stored, err := l.Records.Write(ctx, next, l.stored)
 	if err == nil {
 		l.now, l.stored, l.renewed, l.published = next, stored, sent, next.State
+		l.refusals = 0
 	}
-	if !errors.Is(err, ErrChanged) && !errors.Is(err, context.Canceled) { // a changed record is read again
+	switch {
+	case errors.Is(err, ErrChanged): // the next read shows whether it has really changed
+		l.refusals++
+	case !errors.Is(err, context.Canceled):
 		l.Seen(next, err)
 	}
 	return err
@@ -314,7 +329,6 @@ func (f LeaseFile) Write(ctx context.Context, r LeaseRecord, former Object) (Obj
 
 // ChangeOrders replaces the orders of a lease. The owner reads them with its next renewal.
 func ChangeOrders(ctx context.Context, records Records, change func(json.RawMessage) (json.RawMessage, error)) error {
-	const attempts = 5 // for one version of the record
 	for refused, refusals := "", 0; ; refusals++ {
 		r, former, err := records.Read(ctx)
 		if err != nil {
@@ -322,7 +336,7 @@ func ChangeOrders(ctx context.Context, records Records, change func(json.RawMess
 		}
 		if former.ETag != refused {
 			refused, refusals = former.ETag, 0
-		} else if refusals == attempts || !supervise.Sleep(ctx, conflictPause) {
+		} else if refusals == mostRefusals || !supervise.Sleep(ctx, conflictPause) {
 			return errUnchanged
 		}
 		r.Orders, err = change(r.Orders)

@@ -252,3 +252,54 @@ func TestEndOfALeaseIsNoFaultOfTheStore(t *testing.T) {
 		stop()
 	})
 }
+
+// refusing is a store that, while refuses is set, rejects each write as if the object had changed.
+type refusing struct {
+	store.Store
+	refuses atomic.Bool
+}
+
+func (r *refusing) Put(ctx context.Context, w store.Write) (store.Object, error) {
+	if r.refuses.Load() {
+		return store.Object{}, store.ErrChanged
+	}
+	return r.Store.Put(ctx, w)
+}
+
+// Without its error, the work would stop in silence: each read of the record succeeds.
+func TestStoreThatRefusesAnUnchangedRecord(t *testing.T) {
+	for name, fromTheStart := range map[string]bool{"first owner": true, "renewal": false} {
+		t.Run(name, func(t *testing.T) {
+			s := &refusing{Store: openDir(t, t.TempDir())}
+			s.refuses.Store(fromTheStart)
+			synctest.Test(t, func(t *testing.T) {
+				var o owners
+				var last atomic.Pointer[error]
+				_, stop := o.node(t, s, "a", 0, func(_ store.LeaseRecord, err error) { last.Store(&err) })
+				defer stop()
+				synctest.Wait()
+				expect := func(refused bool, working ...string) {
+					t.Helper()
+					for range 30 {
+						time.Sleep(time.Second)
+						synctest.Wait()
+						err := *last.Load()
+						if refused != (err != nil && strings.Contains(err.Error(), "refuses to replace")) || !slices.Equal(o.working, working) {
+							t.Fatalf("found %v and the owners %q, expected a refusal: %t, and %q", err, o.working, refused, working)
+						}
+					}
+				}
+				s.refuses.Store(true)
+				time.Sleep(time.Minute)
+				expect(true)
+				err := store.ChangeOrders(t.Context(), leaseFile(s), func(m json.RawMessage) (json.RawMessage, error) { return m, nil })
+				if err == nil || !strings.Contains(err.Error(), "refuses to replace") {
+					t.Errorf("an order: found %v, expected the refusal", err)
+				}
+				s.refuses.Store(false)
+				time.Sleep(time.Minute)
+				expect(false, "a")
+			})
+		})
+	}
+}
