@@ -2,18 +2,22 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
 )
 
+func secondOfNight(second int) time.Time { return time.Date(2026, 12, 17, 23, 59, 50+second, 0, time.UTC) }
+
 // nightWithFailover returns a night with one order in each second from 23:59:50 on. The failover to remote loses the
 // rows of the last five, from 00:00:05 to 00:00:09, and states a loss.
 func nightWithFailover(stated policy.Loss) *Record {
-	start := time.Date(2026, 12, 17, 23, 59, 50, 0, time.UTC)
-	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
+	at := secondOfNight
 	r := &Record{Rows: map[string]*History{"remote": {FirstSeen: map[int]time.Time{}}}, Files: map[string]*History{"remote": {}}}
 	for id := range 20 {
 		r.Orders = append(r.Orders, Order{ID: id, Began: at(id), Ended: at(id).Add(time.Millisecond), Row: "city-a", File: "city-a"})
@@ -61,5 +65,69 @@ func TestPlannedRunLosesNothing(t *testing.T) {
 	r.Runs[0].Kind, r.Runs[0].Confirmed = plan.Switchover, nil
 	if violations := r.Violations(); !slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == LossRun }) {
 		t.Errorf("found %v, expected %s", violations, LossRun)
+	}
+}
+
+// emptyPlace returns the history of a place that has no order at the end of the night.
+func emptyPlace() *History {
+	return &History{Inspections: []Inspection{{Began: secondOfNight(55)}, {Began: secondOfNight(59)}}}
+}
+
+func newVerdict(r *Record) *verdict {
+	return &verdict{Record: r, reported: map[[2]string]int{}, applied: Counts{}}
+}
+
+// A mistake excuses the statements about a replica only for the time in which inspections may see its effect.
+func TestLagBesideMistake(t *testing.T) {
+	for second, violated := range map[int]bool{23: true, 25: false, 49: false, 51: true} {
+		r := nightWithFailover(policy.Loss{})
+		r.Runs, r.Rows["remote"] = nil, emptyPlace()
+		r.Mistakes = []Mistake{{Period{secondOfNight(30), secondOfNight(40)}, secondOfNight(29)}}
+		v := newVerdict(r)
+		v.judgeLag(View{Asked: secondOfNight(second), At: secondOfNight(second)}, lag.Member{Site: "remote", Role: database.Replica, CompleteTo: secondOfNight(10)})
+		if len(v.violations) > 0 != violated {
+			t.Errorf("second %d: found %v, expected a violation: %t", second, v.violations, violated)
+		}
+	}
+}
+
+func TestOnlyTheRunOfADatabaseMovesNoFiles(t *testing.T) {
+	for name, violated := range map[string]bool{"": true, "shopdb": false} {
+		r := nightWithFailover(policy.Loss{Object: "shopdb"})
+		r.Files["remote"], r.Runs[0].Database = emptyPlace(), name
+		violations := r.Violations()
+		if slices.ContainsFunc(violations, func(v Violation) bool { return strings.Contains(v.Text, "loss of uploads") }) != violated {
+			t.Errorf("the database %q: found %v, expected a violation: %t", name, violations, violated)
+		}
+	}
+}
+
+// The step protect always states that the other sites have the rows, and the files unless it restores a dataset.
+func TestCopiesAfterProtect(t *testing.T) {
+	for _, c := range []struct {
+		dataset, lacking string
+		violated         bool
+	}{
+		{"", "nothing", false},
+		{"", "files", true},
+		{"", "rows", true},
+		{"shopdb", "files", false},
+		{"shopdb", "rows", true},
+	} {
+		r := nightWithFailover(policy.Loss{})
+		r.Runs, r.Orders = nil, r.Orders[:len(r.Morning.Rows)]
+		for name, places := range map[string]map[string]*History{"rows": r.Rows, "files": r.Files} {
+			places["remote"] = emptyPlace()
+			if name != c.lacking {
+				places["remote"] = &History{FirstSeen: map[int]time.Time{}}
+				places["remote"].Add(Inspection{Began: secondOfNight(55)}, r.Morning.Rows)
+			}
+		}
+		v := newVerdict(r)
+		run := plan.Run{Request: plan.Request{Dataset: c.dataset}, To: "city-a", Started: secondOfNight(30)}
+		v.judgeProtection(run, plan.StepRecord{Ended: secondOfNight(35)})
+		if len(v.violations) > 0 != c.violated {
+			t.Errorf("%+v: found %v", c, v.violations)
+		}
 	}
 }
