@@ -226,6 +226,7 @@ FROM information_schema.innodb_sys_tables WHERE flag & 64 AND name NOT LIKE '%/#
 
 // adoptLinkedTables follows a copy of files. It copies the tables that had a DATA DIRECTORY, and have lost their link.
 // They still have the flag for it, with which OPTIMIZE TABLE and other rebuilds in place crash the server.
+// Without NO_DIR_IN_CREATE, MariaDB 11.8 copies a partition to its former directory, despite skip-symbolic-links.
 // A table that a prepared XA transaction locks (error 1205) stays as it is: see linkedTableWarnings.
 const adoptLinkedTables = `DELIMITER ;;
 BEGIN NOT ATOMIC
@@ -233,8 +234,8 @@ BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1205 BEGIN END;
   FOR linked IN (` + linkedTables + `)
   DO
-    EXECUTE IMMEDIATE CONCAT('SET STATEMENT sql_mode = ''ALLOW_INVALID_DATES'', foreign_key_checks = 0, check_constraint_checks = 0 ',
-      'FOR ALTER TABLE ', backtick, REPLACE(linked.db, backtick, REPEAT(backtick, 2)), backtick, '.',
+    EXECUTE IMMEDIATE CONCAT('SET STATEMENT sql_mode = ''ALLOW_INVALID_DATES,NO_DIR_IN_CREATE'', ',
+      'foreign_key_checks = 0, check_constraint_checks = 0 FOR ALTER TABLE ', backtick, REPLACE(linked.db, backtick, REPEAT(backtick, 2)), backtick, '.',
       backtick, REPLACE(linked.name, backtick, REPEAT(backtick, 2)), backtick, ' FORCE, ALGORITHM = COPY');
   END FOR;
 END;;
