@@ -51,6 +51,12 @@ func (z *Zone) noteBinding(owner []byte, typ uint16, rdata []byte) {
 	z.bindings = append(z.bindings, b)
 }
 
+// isAliasWithParameters reports whether the data of a record has the priority 0, and more than a target.
+func isAliasWithParameters(rdata []byte) bool {
+	_, end, err := dns.UnpackDomainName(rdata, 2)
+	return err == nil && binary.BigEndian.Uint16(rdata) == 0 && end < len(rdata)
+}
+
 // hasAddressHint reports whether the parameters of a record have ipv4hint or ipv6hint.
 func hasAddressHint(parameters []byte) bool {
 	for len(parameters) >= 4 {

@@ -46,7 +46,7 @@ func (c *checker) duplicate(h, first chunkRecord) {
 
 // check checks the combination of records at a name.
 func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
-	var cname, dname, ns, other, old *groupSet
+	var cname, dname, ns, ds, other, old *groupSet
 	for i := range g.sets {
 		s := &g.sets[i]
 		switch s.typ {
@@ -57,6 +57,8 @@ func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 			dname = s
 		case typeNS:
 			ns = s
+		case typeDS:
+			ds = s
 		case typeSOA:
 			c.checkSOA(s, flags)
 		case dns.TypeRRSIG, dns.TypeNSEC: // allowed beside a CNAME (RFC 4035 §2.5)
@@ -81,6 +83,8 @@ func (c *checker) check(g *group, rel []byte, flags NodeFlags) {
 		c.warnf(cname.recs[0], "CNAME record of %s beside %s records, which Knot and NSD refuse", c.b.ownerText(cname.recs[0]), typeText(old.typ))
 	case dname != nil && ns != nil && flags&FlagApex == 0:
 		c.warnf(dname.recs[0], "DNAME record of %s beside NS records, which Knot refuses (RFC 6672 §2.3)", c.b.ownerText(dname.recs[0]))
+	case ds != nil && ns == nil:
+		c.warnf(ds.recs[0], "DS record of %s without NS records, which named refuses: expected it at a delegation (RFC 4035 §2.4)", c.b.ownerText(ds.recs[0]))
 	}
 	c.checkNode(g, rel, flags)
 	c.checkFinalDots(g, rel, cname)
@@ -160,6 +164,13 @@ func (c *checker) checkSet(s *groupSet, rel []byte, flags NodeFlags) {
 			if d := h.rdata(); flags&FlagApex != 0 && c.b.algorithm != 0 && len(d) > 3 && d[3] != c.b.algorithm {
 				c.errorf(h, "DNSKEY record with algorithm %d, expected %d like the keys in dnssec: every published algorithm must sign the zone (RFC 4035 §2.2)",
 					d[3], c.b.algorithm)
+			}
+		}
+	case dns.TypeHTTPS, dns.TypeSVCB:
+		for _, h := range s.recs {
+			if isAliasWithParameters(h.rdata()) {
+				c.warnf(h, "%s record of %s with the priority 0 and parameters, which clients ignore and named refuses: expected a higher priority (RFC 9460 §2.4.2)",
+					typeText(s.typ), c.b.ownerText(h))
 			}
 		}
 	case typeDS:
