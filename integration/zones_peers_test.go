@@ -28,15 +28,18 @@ type zoneCase struct {
 	name  string
 	text  string
 	whole bool
-	// refuse says why Pharos refuses what some peer loads; quiet, why it does
-	// not warn of what some peer refuses or warns of.
-	refuse, quiet string
+	// The peers of Debian 12 and 13 differ, so a reason may apply to only one of them.
+	refuse string // why Pharos refuses a file that some peer loads
+	quiet  string // why it does not warn of a file that some peer refuses or warns of
+	warn   string // why it only warns of a file that all peers refuse
 }
 
 const (
 	noZone    = "the zone would have no one authority"
 	otherwise = "the peer that loads it reads something other than the text says"
 	onlyNamed = "only named reads this notation"
+	olderNSD  = "NSD 4.6 loads it"
+	newerNSD  = "only NSD 4.12 lacks this notation"
 	metaType  = "the type is none of a zone's data (RFC 6895 §3.1)"
 
 	signedZone = "a signed zone needs dnssec in its configuration"
@@ -108,7 +111,7 @@ var zoneCases = []zoneCase{
 	{name: "TTL 2^32", text: "www 4294967296 IN A 192.0.2.2\n", refuse: otherwise},
 	{name: "TTL 2^64+1", text: "www 18446744073709551617 IN A 192.0.2.2\n", refuse: otherwise},
 	{name: "TTL negative", text: "www -1 IN A 192.0.2.2\n"},
-	{name: "TTL units", text: "www 1h30m IN A 192.0.2.2\n"},
+	{name: "TTL units", text: "www 1h30m IN A 192.0.2.2\n", quiet: newerNSD},
 	{name: "TTL units, odd", text: "www 1x IN A 192.0.2.2\n"},
 	{name: "TTL after the class", text: "www IN 60 A 192.0.2.2\n"},
 	{name: "$TTL 2^31", text: "$TTL 2147483648\nwww IN A 192.0.2.2\n"},
@@ -116,7 +119,7 @@ var zoneCases = []zoneCase{
 	{name: "$TTL without value", text: "$TTL\nwww IN A 192.0.2.2\n"},
 	{name: "$TTL with two values", text: "$TTL 1 2\nwww IN A 192.0.2.2\n"},
 	{name: "$TTL word", text: "$TTL soon\nwww IN A 192.0.2.2\n"},
-	{name: "$ttl in lower case", text: "$ttl 60\nwww IN A 192.0.2.2\n"},
+	{name: "$ttl in lower case", text: "$ttl 60\nwww IN A 192.0.2.2\n", quiet: newerNSD},
 	{name: "$ORIGIN relative", text: "$ORIGIN sub\nwww IN A 192.0.2.2\n"},
 	{name: "$ORIGIN outside, no data", text: "$ORIGIN example.org.\n"},
 	{name: "$ORIGIN without value", text: "$ORIGIN\nwww IN A 192.0.2.2\n"},
@@ -145,7 +148,7 @@ var zoneCases = []zoneCase{
 	{name: "SRV three fields", text: "_x._tcp IN SRV 0 0 ns1\n"},
 	{name: "SOA six fields", whole: true, text: "$TTL 60\n@ IN SOA a b 1 2 3 4\n@ IN NS ns1.example.net.\n"},
 	{name: "SOA serial 2^32", whole: true, text: "$TTL 60\n@ IN SOA a b 4294967296 2 3 4 5\n@ IN NS ns1.example.net.\n", refuse: otherwise},
-	{name: "TXT without data", text: "www IN TXT\n"},
+	{name: "TXT without data", text: "www IN TXT\n", refuse: otherwise},
 	{name: "TXT empty string", text: "www IN TXT \"\"\n"},
 	{name: "TXT of 255", text: "www IN TXT \"" + strings.Repeat("x", 255) + "\"\n"},
 	{name: "TXT of 256", text: "www IN TXT \"" + strings.Repeat("x", 256) + "\"\n"},
@@ -178,15 +181,15 @@ var zoneCases = []zoneCase{
 	{name: "name of octets above 127", text: "caf\xc3\xa9 IN A 192.0.2.2\n"},
 	{name: "star inside", text: "a.*.b IN TXT x\n"},
 	{name: "at in the rdata", text: "www IN CNAME @\n"},
-	{name: "blank owner first", whole: true, text: "$TTL 60\n IN SOA ns1.example.net. h 1 2 3 4 5\n IN NS ns1.example.net.\n"},
+	{name: "blank owner first", whole: true, text: "$TTL 60\n IN SOA ns1.example.net. h 1 2 3 4 5\n IN NS ns1.example.net.\n", warn: olderNSD},
 	{name: "carriage returns", text: "www IN A 192.0.2.2\r\nx IN A 192.0.2.3\r\n"},
 	{name: "no newline at the end", text: "www IN A 192.0.2.2"},
 	{name: "byte order mark", whole: true, text: "\ufeff" + zoneHead},
-	{name: "NUL in the file", text: "www IN A 192.0.2.2\n\x00\n"},
+	{name: "NUL in the file", text: "www IN A 192.0.2.2\n\x00\n", refuse: otherwise},
 	{name: "NUL in a TXT", text: "www IN TXT \"a\x00b\"\n"},
 	{name: "unknown type, RFC 3597", text: "www IN TYPE65280 \\# 4 0A000001\n"},
 	{name: "unknown type, length wrong", text: "www IN TYPE65280 \\# 5 0A000001\n", refuse: otherwise},
-	{name: "unknown type, odd digits", text: "www IN TYPE65280 \\# 4 0A00000\n"},
+	{name: "unknown type, odd digits", text: "www IN TYPE65280 \\# 4 0A00000\n", refuse: otherwise},
 	{name: "unknown type, no digits", text: "www IN TYPE65280 \\# 0\n"},
 	{name: "unknown type, no notation", text: "www IN TYPE65280 foo\n"},
 	{name: "known type, RFC 3597", text: "www IN TYPE1 \\# 4 0A000001\n"},
@@ -203,7 +206,7 @@ var zoneCases = []zoneCase{
 	{name: "type 200", text: "www IN TYPE200 \\# 1 00\n", refuse: metaType},
 	{name: "DS at the apex", text: "@ IN DS 1 8 2 E2D3C916F6DEEAC73294E8268FB5885044A833FC5459588F4A9184CFC41A5766\n"},
 	{name: "DS without delegation", text: "www IN DS 1 8 2 E2D3C916F6DEEAC73294E8268FB5885044A833FC5459588F4A9184CFC41A5766\n"},
-	{name: "DS with a short digest", text: "sub IN NS ns1\nsub IN DS 1 8 2 E2D3\n"},
+	{name: "DS with a short digest", text: "sub IN NS ns1\nsub IN DS 1 8 2 E2D3\n", warn: olderNSD},
 	{name: "DNSKEY with bad base64", text: "k IN DNSKEY 257 3 13 %%%%\n"},
 	{name: "CAA", text: "@ IN CAA 0 issue \"ca.example.net\"\n"},
 	{name: "CAA flag 256", text: "@ IN CAA 256 issue \"ca.example.net\"\n", refuse: otherwise},
@@ -411,11 +414,11 @@ func TestZoneVerdictsOfPeers(t *testing.T) {
 
 			everyone := count[refuses] == len(zoneCheckers)
 			switch {
-			case everyone && err == nil:
+			case everyone && err == nil && tc.warn == "":
 				t.Errorf("loads what all peers refuse\n%s", &all)
 			case !everyone && err != nil && tc.refuse == "":
 				t.Errorf("refuses what a peer loads\n%s", &all)
-			case tc.refuse != "" && (err == nil || everyone):
+			case tc.refuse != "" && err == nil:
 				t.Errorf("the reason %q is out of place\n%s", tc.refuse, &all)
 			case err == nil && count[loads] < len(zoneCheckers) && len(warnings) == 0 && tc.quiet == "":
 				t.Errorf("does not warn where a peer has a reason to\n%s", &all)
