@@ -78,7 +78,7 @@ func TestChangingAVIP(t *testing.T) {
 
 	reload(payEndpoint, payEndpoint+strings.Replace(payEndpoint, vip, nextVIP, 1), "vips: [", "vips: ["+nextVIP+", ")
 	n.routed(core, nextVIP, "10.1.0.5", "10.2.0.5")
-	n.shows("^"+vip+`\s*$`, answer)
+	n.shows(`^(`+vip+`\s+`+nextVIP+`|`+nextVIP+`\s+`+vip+`)\s*$`, answer)
 
 	a.pharos("drain", "vip/"+vip, "--reason", "test")
 	n.shows("^"+nextVIP+`\s*$`, answer)
