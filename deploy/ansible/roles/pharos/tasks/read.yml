@@ -5,7 +5,7 @@
 
 - name: Check that the play has all hosts
   vars:
-    pharos_named: "{{ (pharos_settings.nodes | default({}) | dict2items | map(attribute='value') + pharos_members) | map(attribute='address') }}"
+    pharos_named: "{{ (pharos_all_nodes + pharos_members) | map(attribute='address') }}"
     pharos_missing: "{{ pharos_named | difference(pharos_host_at.keys()) }}"
   ansible.builtin.assert:
     that: pharos_named and not pharos_missing

@@ -2,6 +2,7 @@
 
 pharos_files: "{{ query('fileglob', pharos_config ~ '/*') | sort }}"
 pharos_host_at: "{{ dict(ansible_play_hosts | map('extract', hostvars, 'pharos_own_address') | zip(ansible_play_hosts)) }}"
+pharos_all_nodes: "{{ pharos_settings.nodes | default({}) | dict2items | map(attribute='value') }}"
 pharos_databases: "{{ pharos_settings.databases | default({}) | dict2items }}"
 pharos_members: "{{ pharos_databases | map(attribute='value.members') | flatten }}"
 pharos_engines: "{{ pharos_databases | map(attribute='value.engine') | unique }}"
