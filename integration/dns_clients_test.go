@@ -71,7 +71,7 @@ func TestClients(t *testing.T) {
 		{"kdig", "+edns +subnet=10.1.2.0/24 near.rich.example A", []string{"203.0.113.2", "10.1.2.0/24/16"}, nil},
 		{"kdig", "+dnssec www.rich.example A", []string{"Flags: qr aa rd;", "flags: do;"}, nil},
 		{"kdig", "_sip._tcp.rich.example SRV", []string{"ANSWER: 2", "mail.rich.example."}, nil},
-		{"kdig", "rich.example HTTPS", []string{"alpn=h2,h3"}, nil},
+		{"kdig", "rich.example HTTPS", []string{"alpn=", "h2,h3"}, nil}, // Knot 3.4 quotes the value
 	} {
 		for _, at := range addrs {
 			for _, tcp := range []string{"", "+tcp"} {

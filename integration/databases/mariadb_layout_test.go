@@ -161,10 +161,10 @@ func TestMariaDBRebuildWithLogElsewhere(t *testing.T) {
 	m := newMariaDB(t, newNetwork(t))
 	m.create()
 	m.createAccounts()
-	m.moveFiles("mv remote/bin.* volume && ls $PWD/volume/bin.0* >volume/bin.log.index && rm volume/bin.index",
+	m.moveFiles("mv remote/bin.* volume && ls $PWD/volume/bin.0????? >volume/bin.log.index && rm volume/bin.index",
 		fmt.Sprintf("log-bin = %[1]s/bin.main.log\nlog-bin-index = %[1]s/bin.log.index", m.dir+"/volume"))
 	m.sql("remote", "STOP SLAVE; SET GLOBAL read_only = 1; CREATE DATABASE only_here")
-	const hasLost = "mariadb-binlog %s/bin.0* | grep only_here"
+	const hasLost = "mariadb-binlog %s/bin.0????? | grep only_here"
 
 	const failsLate = `eval "plain_$(declare -f start)"; start() { plain_start; return 1; }`
 	if _, err := m.runRebuild("remote", "10.1.0.1:3306", failsLate); err == nil {
@@ -195,7 +195,7 @@ func TestMariaDBRebuildWithIndexElsewhere(t *testing.T) {
 	m.rebuildEndsWith("check", "log_bin_index", "set -- --check $1")
 	m.rebuildEndsWith("rebuild", "log_bin_index")
 
-	m.moveFiles("cd volume && mv ../remote/bin.0* . && ls $PWD/bin.0* >bin.idx && rm logs.index",
+	m.moveFiles("cd volume && mv ../remote/bin.0????? . && ls $PWD/bin.0????? >bin.idx && rm logs.index",
 		fmt.Sprintf("log-bin = %[1]s/bin\nlog-bin-index = %[1]s/bin.idx", m.dir+"/volume"))
 	m.rebuildEndsWith("another extension", "log_bin_index", "set -- --check $1")
 

@@ -423,7 +423,7 @@ func (m mariadb) rejoin(primary string, l *load) {
 // readCopy returns the transactions in the log of a former primary.
 func (m mariadb) readCopy(dir string) string {
 	m.t.Helper()
-	logs, _ := filepath.Glob(dir + "/bin.0*")
+	logs, _ := filepath.Glob(dir + "/bin.0?????") // since version 11.4, each has a file .idx beside it
 	out, err := exec.Command("mariadb-binlog", append([]string{"--no-defaults", "--verbose"}, logs...)...).Output()
 	if err != nil {
 		m.t.Fatal(err)

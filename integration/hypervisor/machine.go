@@ -76,7 +76,7 @@ func (h *Hypervisor) Define(s Spec) *Machine {
 		devices += "<interface type='bridge'><source bridge='" + n.Bridge + "'/><model type='virtio'/><rom enabled='no'/></interface>"
 	}
 	if s.UEFI {
-		firmware = "<loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader><nvram template='/usr/share/OVMF/OVMF_VARS.fd'>" +
+		firmware = "<loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE_4M.fd</loader><nvram template='/usr/share/OVMF/OVMF_VARS_4M.fd'>" +
 			h.Dir + "/" + s.Name + "_VARS.fd</nvram>"
 	}
 	h.DefineXML(fmt.Sprintf(domain, s.Name, firmware, guest, options, devices))

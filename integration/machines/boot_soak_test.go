@@ -164,7 +164,7 @@ func TestSoakDamagedBlock(t *testing.T) {
 func TestSoakObstaclesAndUEFI(t *testing.T) {
 	tier.Soak(t, 2*time.Minute)
 	network := hypervisor.NewNetwork(t)
-	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
+	const devices = "<disk type='file' device='cdrom'><source file='/usr/share/OVMF/OVMF_VARS_4M.fd'/><target dev='hdc'/></disk><graphics type='vnc' port='5987'/>"
 	s := newRepairSite(t, hypervisor.Spec{UEFI: true, Network: network, Devices: devices}, ", memory: 60000GiB, networks: {"+network.Bridge+": br-gone}")
 	// As with virt-install, libvirt chooses the firmware.
 	s.hv.DefineXML(regexp.MustCompile(`(?s)<os>(.*)<loader.*<nvram[^>]*>`).ReplaceAllString(s.web.XML(), "<os firmware='efi'>$1<nvram>"))

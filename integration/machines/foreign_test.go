@@ -45,24 +45,27 @@ var foreignAllow = []string{
 func TestForeignDefinitions(t *testing.T) {
 	tier.Soak(t, 2*time.Minute, tier.AlsoSystem)
 	t.Parallel()
-	const large, small = "/usr/share/OVMF/OVMF_VARS_4M.fd", "/usr/share/OVMF/OVMF_VARS.fd"
+	large, err := os.ReadFile("/usr/share/OVMF/OVMF_VARS_4M.fd")
+	must(t, err)
+	small := large[:128<<10] // the size of the variables in a build of 2 MB, which Debian 13 lacks
 	hv, network := hypervisor.Start(t, "remote"), hypervisor.NewNetwork(t)
 	defineSecret(t, hv)
 	for i, tc := range []struct {
-		name, variables string
-		starts          bool
-		dryRun          []string // parts of its obstacles and warnings
+		name      string
+		variables []byte
+		starts    bool
+		dryRun    []string // parts of its obstacles and warnings
 	}{
 		{"fedora-small-uefi", small, false, []string{"neither the firmware /usr/share/edk2/ovmf/OVMF_CODE.fd nor an equal build"}},
 		{"ovirt", large, true, []string{"devices/lease", "its firmware is", "no nwfilter vdsm-no-mac-spoofing"}},
 		{"firmware-in-opt", large, true, []string{"/opt/firmware/CODE.fd is outside of the usual folders, so its firmware is"}},
-		{"virt-manager-bios", "", true, nil},
+		{"virt-manager-bios", nil, true, nil},
 		{"virt-manager-windows", large, true, []string{"its firmware is /usr/share/OVMF/OVMF_CODE_4M.", "state of its TPM", "no swtpm"}},
 		{"virt-install-cloud-init", large, true, nil},
-		{"virt-install-luks", "", true, nil},
-		{"openstack-local", "", true, []string{"no nwfilter nova-instance-0000002a"}},
-		{"openstack-ceph", "", true, []string{"written in clear text", "no hugepages", "no openvswitch"}},
-		{"opennebula", "", true, []string{"qemu:commandline"}},
+		{"virt-install-luks", nil, true, nil},
+		{"openstack-local", nil, true, []string{"no nwfilter nova-instance-0000002a"}},
+		{"openstack-ceph", nil, true, []string{"written in clear text", "no hugepages", "no openvswitch"}},
+		{"opennebula", nil, true, []string{"qemu:commandline"}},
 		{"opennebula-suse", large, true, []string{"its firmware is"}},
 	}[:tier.Size(3, 11)] {
 		t.Run(tc.name, func(t *testing.T) {
@@ -72,10 +75,7 @@ func TestForeignDefinitions(t *testing.T) {
 			s := &machine.Stored{
 				Definition: strings.NewReplacer("UUID", uuid, "BRIDGE", network.Bridge, "SECRET", secretUUID).Replace(string(text)),
 				Disks:      map[string]nbd.Export{"vda": emptyDisk{}}, Close: func() {},
-			}
-			if tc.variables != "" {
-				s.Variables, err = os.ReadFile(tc.variables)
-				must(t, err)
+				Variables: tc.variables,
 			}
 			f := newForeign(t, hv, tc.name, s)
 			forecast, vital := f.dryRun()

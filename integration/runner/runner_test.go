@@ -79,6 +79,7 @@ func TestVerdicts(t *testing.T) {
 }
 
 func TestHungTestCostsOnlyItsOwnLimit(t *testing.T) {
+	t.Setenv("DEBIAN", "") // it would be in the names of the results
 	r, program := newRunner(t), linkEndings(t)
 	for _, c := range []struct {
 		tests []string
