@@ -72,10 +72,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	if !s.waitedFor(s.targetTimeout(), StepRedirect, status.Now) { // the regular checks may not have found the target up yet
 		late = append(late, beside...)
 	}
-	answered := fmt.Sprintf("%d of %d nodes %s", len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind), len(status.Members), s.answers(status))
-	if len(status.Members) == 1 && len(s.plan.Services) == 0 {
-		answered = s.condition()
-	}
+	answered := s.agreement(status, len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
 	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
 	if c.Met {
@@ -91,11 +88,22 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	return c
 }
 
-// answers describes the answers of this node, such as "answer shop, pay with city-a; mail with city-b".
-func (s redirectStep) answers(status policy.Status) string {
-	if len(s.plan.Services) == 0 {
-		return "have the same answers"
+// agreement says that a number of nodes have the answers of this node.
+func (s redirectStep) agreement(status policy.Status, nodes int) string {
+	all := len(status.Members)
+	switch {
+	case len(s.plan.Services) == 0 && all == 1:
+		return s.condition()
+	case len(s.plan.Services) == 0:
+		return fmt.Sprintf("%d of %d nodes have the same answers", nodes, all)
+	case all == 1:
+		return "the only node answers " + s.answers(status)
 	}
+	return fmt.Sprintf("%d of %d nodes answer %s", nodes, all, s.answers(status))
+}
+
+// answers describes the answers of this node, such as "shop, pay with city-a; mail with city-b".
+func (s redirectStep) answers(status policy.Status) string {
 	var order []string
 	services := map[string][]policy.ServiceID{}
 	for _, id := range s.plan.Services {
@@ -105,7 +113,7 @@ func (s redirectStep) answers(status policy.Status) string {
 		}
 		services[sites] = append(services[sites], id)
 	}
-	return "answer " + strings.Join(words.Each(order, func(sites string) string { return NameServices(services[sites]) + " with " + sites }), "; ")
+	return strings.Join(words.Each(order, func(sites string) string { return NameServices(services[sites]) + " with " + sites }), "; ")
 }
 
 // elsewhere returns the answered sites of the services whose answers lack the target; nil if there are none.
