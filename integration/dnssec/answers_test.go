@@ -179,6 +179,41 @@ func TestEveryKindOfAnswerIsValid(t *testing.T) {
 	}
 }
 
+// The nodes serve a zone and two of its children. The DS records belong to the parent (RFC 4035 §3.1.4.1).
+func TestParentAndChildrenOnOneServer(t *testing.T) {
+	tier.System(t)
+	t.Parallel()
+	n := NewNetwork(t)
+	key, childKey := n.NewKey("ECDSAP256SHA256"), n.newKeyFor("signed."+Zone, "ED25519")
+	n.Write(map[string]string{
+		"shop.zone":  ZoneFile(1, "signed NS ns1\nplain NS ns1\n"+childKey.DS()),
+		"child.zone": "$TTL 2\n@ SOA ns1.shop.example. hostmaster 1 3600 600 86400 2\n@ NS ns1.shop.example.\nwww A 192.0.2.9\n",
+	})
+	n.StartCluster(signedZone(key) +
+		fmt.Sprintf("    - {name: signed.%s, file: child.zone, dnssec: {keys: [%q]}}\n", Zone, childKey.Name) +
+		fmt.Sprintf("    - {name: plain.%s, file: child.zone}\n", Zone))
+	resolver := n.StartResolver(n.StartParent(key))
+	for _, q := range []question{
+		{"www.signed", dns.TypeA, records},
+		{"absent.signed", dns.TypeA, nxDomain},
+		{"signed", dns.TypeSOA, records},
+		{"signed", dns.TypeDS, records},
+		{"plain", dns.TypeDS, noData},
+	} {
+		answer, err := resolver.Validate(q.fqdn(), q.qtype)
+		if err == nil {
+			err = q.check(answer)
+		}
+		if err != nil {
+			t.Errorf("%s %s: %v", q.fqdn(), dns.Type(q.qtype), err)
+		}
+	}
+	insecure := question{"www.plain", dns.TypeA, records}
+	if answer, err := n.Ask(resolver.Address, insecure.fqdn(), insecure.qtype); err != nil || insecure.check(answer) != nil || answer.AuthenticatedData {
+		t.Errorf("in the unsigned child: %v\n%s", err, answer)
+	}
+}
+
 // TestFailoversBehindAValidator moves a name between a site with IPv6 and a site without. Negative
 // answers of the zone may be cached for an hour, but not those of the name.
 func TestFailoversBehindAValidator(t *testing.T) {
