@@ -30,6 +30,7 @@ func TestPictures(t *testing.T) {
 	d.pharos("backup", "run", "shopdb")
 	b := d.open(d.dashboard("edge-r"))
 	b.do(chromedp.EmulateViewport(1280, 720), chromedp.Navigate(b.base+"/backups/shopdb"))
+	b.shows("#times", "Restorable to any time from")
 	b.shows("#drills", "Last drill: passed")
 	b.shows("#points tbody tr:nth-child(2)", "Restore")
 	b.do(chromedp.EmulateViewport(1280, eval[int64](b, "document.documentElement.scrollHeight")))
