@@ -12,7 +12,9 @@ import (
 	"github.com/scloudstack/pharos/policy"
 )
 
-func secondOfNight(second int) time.Time { return time.Date(2026, 12, 17, 23, 59, 50+second, 0, time.UTC) }
+func secondOfNight(second int) time.Time {
+	return time.Date(2026, 12, 17, 23, 59, 50+second, 0, time.UTC)
+}
 
 // nightWithFailover returns a night with one order in each second from 23:59:50 on. The failover to remote loses the
 // rows of the last five, from 00:00:05 to 00:00:09, and states a loss.
