@@ -33,8 +33,14 @@ func newQueue(scenarios []scenario, h history, furtherSeeds bool) *queue {
 		dates[s.name] = h.last(s.name).date
 	}
 	// Of those that never ran, long ones start first, so that they do not run alone at the end.
+	length := func(s scenario) time.Duration {
+		if s.alone { // these keep their order, because one may continue another
+			return 0
+		}
+		return s.usual
+	}
 	scenarios = slices.SortedStableFunc(slices.Values(scenarios), func(a, b scenario) int {
-		return cmp.Or(dates[a.name].Compare(dates[b.name]), cmp.Compare(b.usual, a.usual))
+		return cmp.Or(dates[a.name].Compare(dates[b.name]), cmp.Compare(length(b), length(a)))
 	})
 	q := &queue{}
 	var others []turn

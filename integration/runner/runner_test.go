@@ -261,12 +261,13 @@ func TestOrderOfSoak(t *testing.T) {
 	for _, name := range []string{"recent", "old", "new", "broken"} {
 		scenarios = append(scenarios, scenario{name: name, usual: time.Minute, seeded: name == "broken"})
 	}
+	scenarios = append(scenarios, scenario{name: "stage", usual: 5 * time.Minute, alone: true}, scenario{name: "next stage", usual: 9 * time.Minute, alone: true})
 	q := newQueue(append(scenarios, scenario{name: "too long", usual: 2 * time.Hour}), h, false)
 	var order []string
 	for turn, more := q.next(time.Hour); more; turn, more = q.next(time.Hour) {
 		order = append(order, fmt.Sprint(turn.name, " ", turn.seed))
 	}
-	if diff := cmp.Diff([]string{"broken 77", "new 1", "old 1", "recent 1"}, order); diff != "" {
+	if diff := cmp.Diff([]string{"broken 77", "new 1", "stage 1", "next stage 1", "old 1", "recent 1"}, order); diff != "" {
 		t.Error(diff)
 	}
 }
