@@ -200,7 +200,8 @@ func (r *runner) soakStatus(ctx context.Context) error {
 			known++
 		}
 	}
-	judged, truthful, unused := r.history.selected(r.only).nights(p)
+	judged, truthful, _ := r.history.selected(r.only).nights(p)
+	_, _, unused := r.history.nights(p) // no selection of nights applies each rule
 	for _, rule := range unused {
 		lines = append(lines, fmt.Sprintf("%-13s the rule %s of the shop's judge", "never applied", rule))
 	}
