@@ -420,6 +420,8 @@ func TestZoneVerdictsOfPeers(t *testing.T) {
 				t.Errorf("refuses what a peer loads\n%s", &all)
 			case tc.refuse != "" && err == nil:
 				t.Errorf("the reason %q is out of place\n%s", tc.refuse, &all)
+			case tc.warn != "" && (err != nil || len(warnings) == 0):
+				t.Errorf("the reason %q is out of place\n%s", tc.warn, &all)
 			case err == nil && count[loads] < len(zoneCheckers) && len(warnings) == 0 && tc.quiet == "":
 				t.Errorf("does not warn where a peer has a reason to\n%s", &all)
 			case tc.quiet != "" && len(warnings) > 0:
