@@ -31,11 +31,12 @@ type Network struct {
 	// Hosts has the hosts by name.
 	Hosts map[string]*Host
 
-	t     testkit.TB
-	image string
-	hub   *net.UDPConn
-	began time.Time // when the hosts began to run
-	clock time.Time // the time of the hosts at that moment
+	t       testkit.TB
+	image   string
+	sources string // the output of hashSources, from before an edit during the test
+	hub     *net.UDPConn
+	began   time.Time // when the hosts began to run
+	clock   time.Time // the time of the hosts at that moment
 }
 
 // Host is a Debian with systemd, AppArmor and polkit, 2 GiB of memory and a disk of its own.
@@ -53,6 +54,7 @@ func NewNetwork(t testkit.TB, addresses map[string]string) *Network {
 	now := time.Now()
 	n := &Network{t: t, Dir: testkit.ShortDir(t), Hosts: map[string]*Host{}, began: now, clock: now}
 	n.image = n.run(testkit.Path(t, "integration/peers/"+HostsPeer))
+	n.sources = n.run("bash", "-c", hashSources, testkit.Path(t, "."))
 	n.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", n.Dir+"/login")
 	var err error
 	n.hub, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})

@@ -35,14 +35,17 @@ func (w *workstation) startEmptyHosts() {
 	PowerOn(slices.Collect(maps.Values(w.Hosts))...)
 }
 
-// logState prints the state of each host after a failure.
-func (w *workstation) logState() {
-	for name, h := range w.Hosts {
-		if w.t.Failed() {
-			state, _ := h.Try("journalctl -n 60 -o cat -u 'pharos*'; pharos status")
-			w.t.Logf("%s:\n%s", name, state)
+// play plays a stage on hosts that run, and prints their state after a failure.
+func (w *workstation) play(s stage) {
+	defer func() {
+		for name, h := range w.Hosts {
+			if w.t.Failed() {
+				state, _ := h.Try("journalctl -n 60 -o cat -u 'pharos*'; pharos status")
+				w.t.Logf("%s:\n%s", name, state)
+			}
 		}
-	}
+	}()
+	s.play(w)
 }
 
 // stage is a scenario on the three hosts. All stages of the tutorial would take up to two hours in one piece.
@@ -123,8 +126,7 @@ func (s stage) run(t *testing.T) {
 	} else {
 		w.startEmptyHosts()
 	}
-	defer w.logState()
-	s.play(w)
+	w.play(s)
 	isContinued := slices.ContainsFunc(stages, func(other stage) bool { return other.after == s.name })
 	if isContinued && !t.Failed() {
 		w.Save(s.folder())

@@ -14,15 +14,16 @@ import (
 )
 
 // hashSources prints a hash of the files that saved hosts result from: the program, the role, the examples, the
-// tutorial and this package. The hash of the package of Pharos can't serve, because its version names the commit.
+// tutorial and this package. Tests don't count, so that the fix of a stage does not repeat those before it.
+// The hash of the package of Pharos can't serve, because its version names the commit.
 const hashSources = `set -eo pipefail; cd "$0"
-	files() { git ls-files -z --cached --others --exclude-standard -- "$@" ':!*_test.go'; }
+	files() { git ls-files -z --cached --others --exclude-standard -- "$@" ':!*_test.go' ':!*/testdata/*'; }
 	{ files ':!integration' ':!*.md' ':!docs'; files docs/tutorial.md integration/systemd; } | xargs -0 sha256sum | sha256sum | cut -c1-8`
 
-// savedFolder returns the folder for the hosts that were saved under a name, with the present sources.
+// savedFolder returns the folder for the hosts that were saved under a name, with the same sources.
 // It is beside the disk of a new host, because theirs have only the differences.
 func (n *Network) savedFolder(name string) string {
-	return filepath.Join(n.image, "saved", n.run("bash", "-c", hashSources, testkit.Path(n.t, ".")), name)
+	return filepath.Join(n.image, "saved", n.sources, name)
 }
 
 // IsSaved reports whether Save was called with a name, and no source has changed since.
