@@ -50,7 +50,8 @@ var shortNights = []string{
 // usualNight is the duration of most nights, with their setup.
 const usualNight = 2 * time.Minute
 
-// onlyEngine has the nights that hardly concern the database, each with the one engine that plays it.
+// onlyEngine has the nights whose subject is not the database, each with the one engine that plays it.
+// Other nights play their failovers, switchovers and restores with both engines.
 var onlyEngine = map[string]string{
 	"cloud-by-name":      "postgresql",
 	"dataset-behind":     "mariadb",
