@@ -108,7 +108,7 @@ func checkContent(r *root, f format) {
 		test -x deploy/databases/rebuild-mariadb -a -x deploy/databases/rebuild-postgresql -a -x deploy/databases/rebuild-only`)
 	// Every file that the documents name for operators.
 	r.run(`cd /usr/share/pharos
-		grep -rhoE 'deploy/[A-Za-z0-9/._-]*[a-z]' docs examples | grep -vE '^deploy/(package|tools|image)|_test' | sort -u | xargs ls`)
+		eval ls -d $(grep -rhoE 'deploy/[A-Za-z0-9/._-]*([a-z0-9]|[{][a-z,]*[}])' docs examples | grep -vE '^deploy/(package|tools|image)|_test' | sort -u)`)
 	r.expect("sudo -u pharos pharos check 2>&1 | grep -v ^sudo:", "/etc/pharos/pharos.yaml is valid: 1 site, 0 services, 1 zone, 0 health checks.")
 	r.expect(`cp -r /etc/pharos /tmp; cd /tmp/pharos; sed -i -E 's/^#(services|  [^ ]|    +[a-z]+:|      -)/\1/' pharos.yaml; sed -i /^www/d example.com.zone
 		pharos check pharos.yaml | grep -o '1 service'`, "1 service")
