@@ -134,7 +134,6 @@ func (c compared) write(begin string, orders int) (stop func()) {
 func (c compared) hideCommit(site, table, release string) {
 	c.t.Helper()
 	var waiting sync.WaitGroup
-	defer waiting.Wait()
 	waiting.Go(func() { _, _ = c.try("city-a", "INSERT INTO "+table+" VALUES (77)") })
 	testkit.Until(c.t, "the replica has the row", func() bool { return c.sql(site, "SELECT max(id) FROM "+table) == "77" })
 	waiting.Go(func() {
@@ -142,6 +141,7 @@ func (c compared) hideCommit(site, table, release string) {
 		_, _ = c.try("city-a", release)
 	})
 	c.expect(0, "No differences", "--site", site)
+	waiting.Wait() // not deferred: after an early failure, nothing would release the commit
 }
 
 const busyTable = "CREATE TABLE busy (id INT PRIMARY KEY, n INT); INSERT INTO busy VALUES (1, 0), (2, 0);"

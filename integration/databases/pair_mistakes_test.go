@@ -426,15 +426,13 @@ func (p *pair) testPrimaryDiesInFence() {
 	hold := map[string]string{
 		"postgresql": "SELECT pg_advisory_lock(x'706861726f73'::bigint), pg_sleep(600)", "mariadb": "SELECT GET_LOCK('pharos', 5), SLEEP(600)",
 	}[p.servers.name]
-	var background sync.WaitGroup
-	defer background.Wait()
-	background.Go(func() { _, _ = p.servers.try("city-a", hold) }) // it ends with the server
+	// It ends with the server. A wait for it would turn each failure before the kill into a hang.
+	go func() { _, _ = p.servers.try("city-a", hold) }()
 	time.Sleep(time.Second)
 	logs := p.watchLogs()
-	background.Go(func() {
-		out, _ := p.pharos("city-b", "", "databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
-		p.t.Log(out)
-	})
+	node := p.nodes["city-b"]
+	command := node.Command("databases", "switchover", "orders", "--to", "city-b", "--reason", "CHG-310")
+	switchover := testkit.Start(p.t, node.Host, command, testkit.NewLog(p.t, "the switchover"))
 	logs.owner("step=fence")
 	time.Sleep(time.Second) // all voters have the record of the run
 	p.customers["city-b"].longestGap()
@@ -443,7 +441,7 @@ func (p *pair) testPrimaryDiesInFence() {
 	gap := p.customers["city-b"].longestGap()
 	p.t.Logf("gap between writes: %v", gap)
 	limit(p.t, "gap", gap, writesContinue)
-	background.Wait()
+	testkit.Until(p.t, "the command has ended", func() bool { return !switchover.Running() })
 	if out, _ := p.pharos("city-b", "", "plan", "status"); !strings.Contains(strings.Join(strings.Fields(out), " "), "meanwhile (automatic failover)") {
 		p.t.Errorf("expected that the run gives way to the automatic failover, found\n%s", out)
 	}
