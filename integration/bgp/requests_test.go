@@ -59,6 +59,7 @@ const (
 	clientCount     = 30
 	requestInterval = 50 * time.Millisecond // of each client
 	requestTime     = 10 * time.Millisecond // between the connection and its request
+	queryTimeout    = 10 * time.Second
 )
 
 // clients send requests to the address of a name.
@@ -105,12 +106,7 @@ func (c *clients) run(name string) {
 		}
 		var err error
 		if time.Now().After(expires) {
-			if address, expires, err = resolve(name, "10.2.0.5"); err != nil { // like a resolver, ask the next server
-				first := err
-				if address, expires, err = resolve(name, "10.1.0.5"); err != nil {
-					err = fmt.Errorf("%w, and then %w", first, err)
-				}
-			}
+			address, expires, err = resolveAtAny(name, "10.1.0.5", "10.2.0.5")
 		}
 		if err == nil {
 			err = request(address)
@@ -126,10 +122,43 @@ func (c *clients) run(name string) {
 
 func resolve(name, server string) (string, time.Time, error) {
 	q := new(dns.Msg).SetQuestion(name, dns.TypeA)
-	r, _, err := (&dns.Client{Timeout: 10 * time.Second}).Exchange(q, server+":53")
+	r, _, err := (&dns.Client{Timeout: queryTimeout}).Exchange(q, server+":53")
 	if err != nil {
 		return "", time.Time{}, err
 	}
+	return addressIn(r, name)
+}
+
+// resolveAtAny sends one query to all servers, and returns the first answer. It fails only if none of them answers
+// at that moment. Queries in turn could meet each server during its restart: Linux limits the rate of
+// "port unreachable", so a client may wait out its timeout at the first one.
+func resolveAtAny(name string, servers ...string) (string, time.Time, error) {
+	query, err := new(dns.Msg).SetQuestion(name, dns.TypeA).Pack()
+	if err != nil {
+		return "", time.Time{}, err
+	}
+	conn, err := net.ListenUDP("udp4", nil)
+	if err != nil {
+		return "", time.Time{}, err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(queryTimeout)); err != nil {
+		return "", time.Time{}, err
+	}
+	for _, server := range servers {
+		if _, err := conn.WriteToUDP(query, &net.UDPAddr{IP: net.ParseIP(server), Port: 53}); err != nil {
+			return "", time.Time{}, err
+		}
+	}
+	r, err := (&dns.Conn{Conn: conn}).ReadMsg()
+	if err != nil {
+		return "", time.Time{}, fmt.Errorf("ask %s: %w", servers, err)
+	}
+	return addressIn(r, name)
+}
+
+// addressIn returns the only address of an answer, and the end of its TTL.
+func addressIn(r *dns.Msg, name string) (string, time.Time, error) {
 	if len(r.Answer) != 1 {
 		return "", time.Time{}, fmt.Errorf("expected one address of %s: %v", name, r)
 	}
