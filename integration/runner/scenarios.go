@@ -146,7 +146,7 @@ func (s scenario) cores() float64 {
 		return 1.6
 	case s.pkg == "integration/machines", s.pkg == simulation, !strings.HasPrefix(s.pkg, "integration"):
 		return 1
-	case s.pkg == "integration/stories", s.pkg == "integration/bgp": // these mostly wait
+	case s.pkg == "integration/bgp": // these mostly wait
 		return 0.2
 	}
 	return 0.6
