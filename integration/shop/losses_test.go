@@ -24,7 +24,7 @@ func TestPowerLosses(t *testing.T) {
 }
 
 func measureLosses(t *testing.T, e engine, count int) {
-	n := newNight(t, e, 1, variant{size: usualSize, volatile: true})
+	n := newNight(t, e, 1, variant{size: usualSize, app: &ownShop, volatile: true})
 	for _, s := range n.sites {
 		n.play(fmt.Sprintf("run %s sed -i -e 's/ttl: 2s/ttl: 1s/' -e 's/after: 4s/max_per_hour: 20/' /etc/pharos/pharos.yaml /etc/pharos/%s/shopdb.yaml", s.name, n.engine.name))
 	}

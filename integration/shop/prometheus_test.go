@@ -26,7 +26,7 @@ const (
 // their delays, so the test compares the pending alerts too.
 func TestPrometheus(t *testing.T) {
 	tier.Soak(t, 6*time.Minute)
-	n := newNight(t, engines[0], 1, variant{size: usualSize, volatile: true})
+	n := newNight(t, engines[0], 1, variant{size: usualSize, app: &ownShop, volatile: true})
 	p := startPrometheus(t, n)
 	defer p.checkMetrics()
 	defer p.checkDashboard()
