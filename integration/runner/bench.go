@@ -16,10 +16,10 @@ var comparisons = []string{
 	"-seconds 20 flood",
 	"-rounds 11 -seconds 1 rate-limit",
 	"zones",
-	"replication",
-	"-objects 16 -size 67108864 replication",
+	"-dir /dev/shm replication", // in memory, so that no disk limits the servers
+	"-dir /dev/shm -objects 16 -size 67108864 replication",
 	"-objects 1 -size 2147483648 replication",
-	"-objects 100000 -unchanged replication",
+	"-dir /dev/shm -objects 100000 -unchanged replication",
 	"-objects 100000 -size 100 files",
 	"-objects 1000000 -size 100 files",
 	"-rounds 3 folders", // needs 9 GB
