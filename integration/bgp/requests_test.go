@@ -60,9 +60,13 @@ const (
 	requestInterval = 50 * time.Millisecond // of each client
 	requestTime     = 10 * time.Millisecond // between the connection and its request
 	queryTimeout    = 10 * time.Second
+	preferenceTime  = 100 * time.Millisecond // for the preferred name server, after the other has answered
 )
 
-// clients send requests to the address of a name.
+var nameServers = []string{"10.1.0.5", "10.2.0.5"}
+
+// clients send requests to the address of a name. Each name server is preferred by half of them, so that
+// a wrong answer of either fails requests.
 type clients struct {
 	all      sync.WaitGroup
 	began    time.Time
@@ -74,9 +78,10 @@ type clients struct {
 
 func startClients(t *testing.T, h *host.Host, name string) *clients {
 	c := &clients{began: time.Now(), end: make(chan struct{})}
-	for range clientCount {
+	for i := range clientCount {
+		preferred := nameServers[i%len(nameServers)]
 		c.all.Go(func() {
-			if err := h.Do(func() error { c.run(name); return nil }); err != nil {
+			if err := h.Do(func() error { c.run(name, preferred); return nil }); err != nil {
 				t.Error(err)
 			}
 		})
@@ -93,7 +98,7 @@ func (c *clients) stop() (sent int, rate float64, failures []error) {
 }
 
 // run sends requests until stop. It keeps an answer of the DNS server for its TTL.
-func (c *clients) run(name string) {
+func (c *clients) run(name, preferredServer string) {
 	tick := time.NewTicker(requestInterval)
 	defer tick.Stop()
 	var address string
@@ -106,7 +111,7 @@ func (c *clients) run(name string) {
 		}
 		var err error
 		if time.Now().After(expires) {
-			address, expires, err = resolveAtAny(name, "10.1.0.5", "10.2.0.5")
+			address, expires, err = resolveAtAny(name, preferredServer)
 		}
 		if err == nil {
 			err = request(address)
@@ -129,10 +134,10 @@ func resolve(name, server string) (string, time.Time, error) {
 	return addressIn(r, name)
 }
 
-// resolveAtAny sends one query to all servers, and returns the first answer. It fails only if none of them answers
+// resolveAtAny sends one query to all name servers. It fails only if none of them answers
 // at that moment. Queries in turn could meet each server during its restart: Linux limits the rate of
 // "port unreachable", so a client may wait out its timeout at the first one.
-func resolveAtAny(name string, servers ...string) (string, time.Time, error) {
+func resolveAtAny(name, preferredServer string) (string, time.Time, error) {
 	query, err := new(dns.Msg).SetQuestion(name, dns.TypeA).Pack()
 	if err != nil {
 		return "", time.Time{}, err
@@ -145,16 +150,38 @@ func resolveAtAny(name string, servers ...string) (string, time.Time, error) {
 	if err := conn.SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return "", time.Time{}, err
 	}
-	for _, server := range servers {
+	for _, server := range nameServers {
 		if _, err := conn.WriteToUDP(query, &net.UDPAddr{IP: net.ParseIP(server), Port: 53}); err != nil {
 			return "", time.Time{}, err
 		}
 	}
-	r, err := (&dns.Conn{Conn: conn}).ReadMsg()
+	r, err := readPreferred(conn, preferredServer)
 	if err != nil {
-		return "", time.Time{}, fmt.Errorf("ask %s: %w", servers, err)
+		return "", time.Time{}, fmt.Errorf("ask %s: %w", nameServers, err)
 	}
 	return addressIn(r, name)
+}
+
+// readPreferred returns the answer of a server, or that of another one if the server stays silent.
+func readPreferred(conn *net.UDPConn, server string) (*dns.Msg, error) {
+	var answer *dns.Msg
+	for {
+		packet := make([]byte, dns.MinMsgSize)
+		n, from, err := conn.ReadFromUDP(packet)
+		if err != nil && answer != nil {
+			return answer, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		answer = new(dns.Msg)
+		if err := answer.Unpack(packet[:n]); err != nil || from.IP.String() == server {
+			return answer, err
+		}
+		if err := conn.SetDeadline(time.Now().Add(preferenceTime)); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // addressIn returns the only address of an answer, and the end of its TTL.
