@@ -29,10 +29,14 @@ func TestRestoreWithoutAPlan(t *testing.T) {
 	web.Exec("echo encrypted >/data/file; sync")
 
 	n.await("restore web --dry-run", "No obstacles.")
-	if out, err := n.RunWith(strings.NewReader("no\n"), "restore", "web", "--reason", "test"); err == nil || web.State() != "running" {
-		t.Fatalf("found %v and a machine that is %s, expected no restore without consent:\n%s", err, web.State(), out)
+	out, err := n.RunWith(strings.NewReader("no\n"), "restore", "web", "--reason", "test")
+	if err == nil {
+		t.Fatalf("found a success, expected no restore without consent:\n%s", out)
 	}
-	out, err := n.RunWith(strings.NewReader("yes\n"), "restore", "web", "--reason", "test")
+	must(t, contains(out, "not confirmed"))
+	must(t, contains(web.Exec("cat /data/file"), "encrypted"))
+
+	out, err = n.RunWith(strings.NewReader("yes\n"), "restore", "web", "--reason", "test")
 	must(t, err)
 	t.Log(out)
 	web.AwaitAgent()
