@@ -174,7 +174,7 @@ func TestSoakObstaclesAndUEFI(t *testing.T) {
 	const mark = "not from the template"
 	file, err := os.OpenFile(variables, os.O_WRONLY, 0)
 	must(t, err)
-	_, err = file.WriteAt([]byte(mark), 0xe000) // OVMF does not use this page
+	_, err = file.WriteAt([]byte(mark), 0x40000) // the event log of the 4 MB layout, which OVMF does not use
 	must(t, errors.Join(err, file.Close()))
 	s.expect(0, "replication run web")
 	before, mac := hypervisor.Checksum(t, variables), strings.Fields(s.hv.Virsh("domiflist", "web"))[4]
