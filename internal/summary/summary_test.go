@@ -522,9 +522,13 @@ func TestIsolatedNode(t *testing.T) {
 		change func(st *policy.Status)
 		want   []string
 	}{
-		"own node":     {func(st *policy.Status) { st.IsolatedSince = noon }, []string{"All health checks of edge-r fail"}},
+		"own node":     {func(st *policy.Status) { st.Isolated, st.IsolatedSince = "all fail", noon }, []string{"All health checks of edge-r fail"}},
 		"another node": {func(st *policy.Status) { st.Members[0].Isolated = true }, []string{"All health checks of edge-a fail"}},
-		"all nodes":    {func(st *policy.Status) { st.Isolated, st.IsolatedSince, st.Members[0].Isolated = "all fail", noon, true }, nil},
+		"all nodes": {func(st *policy.Status) {
+			st.Isolated, st.IsolatedSince = "all fail", noon
+			st.Members[0].Isolated = true
+			st.Members[1].Isolated = true
+		}, nil},
 	} {
 		st := threeSites(1)
 		c.change(&st)
