@@ -98,6 +98,25 @@ func (s Source) Restoring(ctx context.Context) (restoring bool, err error) {
 	return restoring, err
 }
 
+// AgentStartTime is the time that a guest may need from its start to that of its guest agent.
+const AgentStartTime = 2 * time.Minute
+
+// LacksAgent reports whether the machine runs with the channel of a guest agent, but none is connected, as during its boot.
+// libvirt (9.0 to at least 11.3) misses an agent that connects during a backup job, and can't use it until it starts again.
+func (s Source) LacksAgent(ctx context.Context) (lacks bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cleanUpTime)
+	defer cancel()
+	err = withMachine(ctx, s.URI, s.Name, func(m Machine) error {
+		if state, err := m.State(); err != nil || state != Running {
+			return err
+		}
+		live, err := m.Live()
+		lacks = err == nil && slices.ContainsFunc(live.Devices.Channels, isAgent) && !hasAgent(live)
+		return err
+	})
+	return lacks, err
+}
+
 // Read passes a snapshot to store. If that returns nil, the checkpoint of the snapshot replaces that of base.
 func (s Source) Read(ctx context.Context, base Base, store func(context.Context, *Snapshot) error) error {
 	lock, err := s.workspace().lock(ctx, s.Queued)

@@ -88,16 +88,33 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *meter.Prog
 		s.Unlocated = false
 	})
 	defer j.awaits("")
-	for {
-		if restoring, _ := m.source(j).Restoring(ctx); !restoring { // the backup reports errors
+	run := &pointRun{request: r, job: j, progress: p}
+	run.waitWhile(ctx, m.source(j).Restoring, "the copy of the machine's disks")
+	return m.makeDatedPoint(ctx, run, m)
+}
+
+// waitWhile waits while a condition of the machine holds, or until ctx ends. what is the State.Awaits for that time.
+func (r *pointRun) waitWhile(ctx context.Context, condition func(context.Context) (bool, error), what string) {
+	began := time.Now()
+	for ok := true; ok; ok = supervise.Sleep(ctx, surveyInterval) {
+		if holds, _ := condition(ctx); !holds { // the backup reports errors
 			break
 		}
-		j.awaits("the copy of the machine's disks")
-		if !supervise.Sleep(ctx, surveyInterval) {
-			break
-		}
+		r.job.awaits(what)
 	}
-	return m.makeDatedPoint(ctx, &pointRun{request: r, job: j, progress: p}, m)
+	r.job.awaits("")
+	r.waited += time.Since(began)
+}
+
+// awaitAgent lets a guest that boots start its agent before the backup job. Its only error is that of ctx.
+func (m machineMethod) awaitAgent(ctx context.Context, r *pointRun, latest backup.Point) error {
+	if latest.Machine != nil && latest.Machine.Cause == backup.Reason(machine.NoAgent) { // many guests have only the channel
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, machine.AgentStartTime)
+	defer cancel()
+	r.waitWhile(limited, m.source(r.job).LacksAgent, "the guest agent")
+	return ctx.Err()
 }
 
 // awaits sets State.Awaits.
@@ -119,6 +136,9 @@ func (m machineMethod) backup(ctx context.Context, r *pointRun) (point backup.Po
 		latest = points[i]
 		base = machine.Base{Checkpoint: latest.Machine.Checkpoint, Images: latest.Machine.Images}
 		r.noteMachine(latest) // the node may have been killed just after it was stored
+	}
+	if err = m.awaitAgent(ctx, r, latest); err != nil { // before the command pre, which may hold up an application
+		return point, err
 	}
 	err = m.Points.withSnapshot(ctx, snapshotMark(r.job.cfg.Folder, m.Name), func() error {
 		err := m.source(r.job).Read(ctx, base, func(ctx context.Context, s *machine.Snapshot) (err error) {

@@ -84,7 +84,7 @@ type result struct {
 	completeTo time.Time     // of a complete run; zero if runs do not determine State.CompleteTo
 	objects    int           // at the source
 	copied     int64         // see State.Copied
-	waited     time.Duration // for other jobs; it says nothing about the next run
+	waited     time.Duration // for other jobs, or for a machine; it says nothing about the next run
 	unverified bool          // a full run could not verify all data, or the recovery point is suspect
 	// retryBlocked repeats a blocked run like a failed run. Otherwise the next run is on schedule.
 	retryBlocked bool

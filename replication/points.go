@@ -78,6 +78,7 @@ type pointRun struct {
 	progress *meter.Progress
 	points   *backup.Repository // nil until it is open
 	oldest   time.Time          // the start of the oldest base backup of a database, after expire
+	waited   time.Duration      // see result.waited
 	damaged  bool               // its verification has found damage that no operator has accepted
 	// missesObjects reports that the listings of the retention lack a recovery point or a piece of the log.
 	missesObjects bool
@@ -128,6 +129,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 		err: err, warning: warning, completeTo: point.Time, update: func(s *State) { r.finishFull(s, err) },
 		retryBlocked: r.points == nil, // a lost repository may return
 		unverified:   point.Suspect != nil || r.full && r.damaged,
+		waited:       r.waited,
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
+	"github.com/scloudstack/pharos/machine"
 )
 
 // TestSoakBackupConsistency has a guest that writes a counter to two file systems in turn, and never syncs them.
@@ -180,6 +181,36 @@ func TestSoakBackupFreeze(t *testing.T) {
 	if note := b.run(""); note.Consistency != backup.Frozen {
 		t.Errorf("found %+v after the return of the agent", note)
 	}
+}
+
+// TestSoakBackupDuringBoot asks for recovery points before the guest agent has started. libvirt would not notice that start
+// during the job, nor afterwards.
+func TestSoakBackupDuringBoot(t *testing.T) {
+	tier.Soak(t, 4*time.Minute)
+	b := startGuest(t, ", bandwidth: 16Mbit/s")
+	runDuringBoot := func(agentDelay string) {
+		b.m.Exec("dd if=/dev/urandom of=/dev/vdc bs=1M count=32 iflag=fullblock oflag=direct conv=fsync") // for a job of 16 s
+		b.m.Exec("echo sleep " + agentDelay + " >/start")
+		b.m.Shutdown()
+		b.m.Start()
+		run := b.Command("replication", "run", "db")
+		must(t, run.Start())
+		b.await("replication status", "waits for the guest agent")
+		must(t, run.Wait())
+	}
+	t.Log("the agent starts late")
+	runDuringBoot("8")
+	b.m.AwaitAgent()
+	if note := b.latest("vault").Machine; note.Consistency != backup.Frozen {
+		t.Errorf("found %+v, expected a frozen guest", note)
+	}
+
+	t.Log("it never starts, which delays only one recovery point")
+	runDuringBoot("1d")
+	b.expect(0, "backup list db", "crash-consistent: no guest agent")
+	began := time.Now()
+	b.mustRun()
+	testkit.InTime(t, "the next recovery point", began, time.Since(began), machine.AgentStartTime/2)
 }
 
 func TestSoakBackupChanges(t *testing.T) {
