@@ -2,6 +2,7 @@ package summary
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,6 +62,34 @@ func TestMarginHoldsForEachSite(t *testing.T) {
 		titles := words.Each(s.Problems, func(p Problem) string { return p.Title })
 		if s.Quorum.Margin != tc.margin || !slices.Equal(titles, tc.titles) {
 			t.Errorf("%s: found the margin %d and %q, expected %d and %q", tc.name, s.Quorum.Margin, titles, tc.margin, tc.titles)
+		}
+	}
+}
+
+// A node whose health checks all fail is suspected, by itself and by the others. If those of all nodes fail, none is.
+func TestIsolatedNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(st *policy.Status)
+		want   []string
+	}{
+		"own node":     {func(st *policy.Status) { st.Isolated, st.IsolatedSince = "all fail", noon }, []string{"All health checks of edge-r fail"}},
+		"another node": {func(st *policy.Status) { st.Members[0].Isolated = true }, []string{"All health checks of edge-a fail"}},
+		"all nodes": {func(st *policy.Status) {
+			st.Isolated, st.IsolatedSince = "all fail", noon
+			st.Members[0].Isolated = true
+			st.Members[1].Isolated = true
+		}, nil},
+	} {
+		st := threeSites(1)
+		c.change(&st)
+		var found []string
+		for _, p := range New(st, nil).Problems {
+			if strings.HasPrefix(p.Cause, "isolated/") && p.Code == policy.AlarmNodeIsolated {
+				found = append(found, p.Title)
+			}
+		}
+		if !slices.Equal(found, c.want) {
+			t.Errorf("%s: found the problems %q, expected %q", name, found, c.want)
 		}
 	}
 }
