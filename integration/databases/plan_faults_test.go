@@ -3,6 +3,7 @@ package databases
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -162,8 +163,10 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 		}
 	}
 	var commands sync.WaitGroup // their results are checked in the state of the run
-	run := func(args ...string) { commands.Go(func() { _, _ = c.pharos("remote", "", args...) }) }
-	run("switchover", "to-remote", "--reason", f.name)
+	// At the end of its input, the command would abort a run that asks, before the test has seen the question.
+	input, operator := io.Pipe()
+	defer operator.Close()
+	commands.Go(func() { _, _ = c.nodes["remote"].RunWith(input, "switchover", "to-remote", "--reason", f.name) })
 	writes := startLoad(e.t, fmt.Sprintf("fault-%d", time.Now().Unix()), 2, e.at("city-a"))
 	if f.hook == "" {
 		testkit.Eventually(e.t, reached)
@@ -184,7 +187,7 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 	})
 	from := time.Now()
 	if end == "abort" {
-		run("plan", "abort", r.ID)
+		commands.Go(func() { _, _ = c.pharos("remote", "", "plan", "abort", r.ID) })
 	} else if from = r.Blocked.Add(20 * time.Second); r.Blocked.IsZero() {
 		e.t.Fatalf("%s: writes were never blocked", f.name)
 	}
@@ -209,6 +212,7 @@ func (e engineOfPlan) testFault(c *cluster, f fault, end string) time.Duration {
 		}
 		return err
 	})
+	_ = operator.Close() // a pipe has no error
 	commands.Wait()
 	c.setHook("start", "")
 	c.setHook("fence", "")
