@@ -93,14 +93,14 @@ func (m machineMethod) run(ctx context.Context, j *job, r request, p *meter.Prog
 	return m.makeDatedPoint(ctx, run, m)
 }
 
-// waitWhile waits while a condition of the machine holds, or until ctx ends. what is the State.Awaits for that time.
-func (r *pointRun) waitWhile(ctx context.Context, condition func(context.Context) (bool, error), what string) {
+// waitWhile waits until a condition is false or ctx ends. During the wait, it sets State.Awaits to reason.
+func (r *pointRun) waitWhile(ctx context.Context, condition func(context.Context) (bool, error), reason string) {
 	began := time.Now()
 	for ok := true; ok; ok = supervise.Sleep(ctx, surveyInterval) {
 		if holds, _ := condition(ctx); !holds { // the backup reports errors
 			break
 		}
-		r.job.awaits(what)
+		r.job.awaits(reason)
 	}
 	r.job.awaits("")
 	r.waited += time.Since(began)
