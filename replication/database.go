@@ -166,6 +166,11 @@ func (m databaseMethod) due(s State, failures int) (time.Time, bool) {
 
 // run makes a base backup. The log determines the time to which the copy is complete.
 func (m databaseMethod) run(ctx context.Context, j *job, r request, p *meter.Progress) result {
+	if r.accept {
+		// The return of a former primary interrupts this run if it is noticed late, and the next run accepts nothing.
+		whole := context.WithoutCancel(ctx)
+		logCopy{job: j, method: m}.acceptFormer(whole, database.Observe(whole, m.db.Engine, m.db.Logins))
+	}
 	return m.makeBase(ctx, &pointRun{request: r, job: j, progress: p}, m)
 }
 
@@ -206,13 +211,6 @@ func (m databaseMethod) backup(ctx context.Context, r *pointRun) (backup.Point, 
 		r.job.report(func(s *State) { s.LogSource.Since = time.Now() }) // later than the order of the restore
 	} else if err != nil {
 		return backup.Point{}, fmt.Errorf("database %s: %w", m.db.Name, err)
-	}
-	if r.accept {
-		r.job.report(func(s *State) {
-			if s.LogBlocked {
-				s.LogSource.addHeir(primary.Name)
-			}
-		})
 	}
 	server, err := m.server(r.job, primary.Login, dblog.Options{Log: logAt(r.points.Options()), Last: r.job.status().storedEnd()})
 	if err != nil {

@@ -96,6 +96,19 @@ func (j logCopy) mayReturn(ctx context.Context, member string) bool {
 	return slices.Contains(j.status().LogSource.Heirs, member) || promoted == member
 }
 
+// acceptFormer lets the only primary store its log, if that is blocked.
+func (j logCopy) acceptFormer(ctx context.Context, members []database.Observed) {
+	primary, err := j.primary(ctx, members)
+	if err != nil && !errors.Is(err, errReplaced) {
+		return // the base backup reports it
+	}
+	j.report(func(s *State) {
+		if s.LogBlocked && s.acceptsSource() {
+			s.LogSource.addHeir(primary.Name)
+		}
+	})
+}
+
 // noteHeirs remembers the replicas of the source of the log.
 func (j logCopy) noteHeirs(primary database.Observed, members []database.Observed) {
 	j.mu.Lock()

@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestFormerPrimaryNeedsReason has the log of the member b since an hour.
@@ -32,6 +36,60 @@ func TestFormerPrimaryNeedsReason(t *testing.T) {
 		if got := j.mayReturn(t.Context(), "a"); got != c.want {
 			t.Errorf("%s: found %t, want %t", name, got, c.want)
 		}
+	}
+}
+
+func TestFormerPrimaryIsAccepted(t *testing.T) {
+	a, b := database.Observed{Name: "a", Primary: true}, database.Observed{Name: "b", Primary: true}
+	for name, c := range map[string]struct {
+		members []database.Observed
+		blocked bool
+		damage  *Damage
+		want    []string
+	}{
+		"it is the only primary":    {members: []database.Observed{a}, blocked: true, want: []string{"a"}},
+		"no alarm has named it":     {members: []database.Observed{a}},
+		"its successor is back":     {members: []database.Observed{a, b}, blocked: true},
+		"it is fenced":              {members: []database.Observed{{Name: "a"}}, blocked: true},
+		"the order is about damage": {members: []database.Observed{a}, blocked: true, damage: &Damage{}},
+	} {
+		d := Dataset{Targets: []Location{{}}, trust: &trust{}}
+		j := logCopy{job: newJob(Config{}, d, d.Targets[0], slog.New(slog.DiscardHandler))}
+		j.state.LogBlocked, j.state.Damage = c.blocked, c.damage
+		j.acceptFormer(t.Context(), c.members)
+		if got := j.state.LogSource.Heirs; !slices.Equal(got, c.want) {
+			t.Errorf("%s: found the heirs %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// TestInterruptedRunSeeksFormerPrimary interrupts a run before its first step. An order to accept must still reach the members.
+func TestInterruptedRunSeeksFormerPrimary(t *testing.T) {
+	member, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = member.Close() }()
+	var asked atomic.Bool
+	go func() {
+		if conn, err := member.Accept(); err == nil {
+			asked.Store(true)
+			_ = errors.Join(member.Close(), conn.Close()) // the answer does not matter
+		}
+	}()
+	dir := t.TempDir()
+	testkit.WriteFiles(t, dir, map[string]string{"dsn": "postgres://pharos@" + member.Addr().String() + "/postgres"})
+
+	rig, _ := newPointRig(t)
+	rig.dataset.Points.Database = &Database{Engine: database.PostgreSQL, Logins: []database.Login{{File: dir + "/dsn"}}}
+	rig.accept = true
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := rig.do(interrupted); !errors.Is(err, context.Canceled) {
+		t.Errorf("found the error %v, want an interruption", err)
+	}
+	if !asked.Load() {
+		t.Error("found no connection to the member")
 	}
 }
 

@@ -95,8 +95,7 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 	var point backup.Point
 	if s := r.job.status(); r.accept && s.Damage.open() {
 		r.job.report(func(s *State) { s.Damage = s.Damage.accepted() }) // not the damage that this run finds
-		// The operator may only have been told about the target, and not about the source.
-		r.accept = s.Suspect != nil || s.Lost
+		r.accept = s.acceptsSource()
 	}
 	err := m.create(ctx, r)
 	if err == nil {
@@ -131,6 +130,12 @@ func (m pointMethod) makePoint(ctx context.Context, r *pointRun, source pointSou
 		unverified:   point.Suspect != nil || r.full && r.damaged,
 		waited:       r.waited,
 	}
+}
+
+// acceptsSource reports whether an order to accept concerns the source. While there is damage, the operator may only have
+// been told about the target.
+func (s State) acceptsSource() bool {
+	return !s.Damage.open() || s.Suspect != nil || s.Lost
 }
 
 // lifecycleWarning returns the warning about a bucket that expires the objects of recovery points, or "".
