@@ -43,6 +43,9 @@ type Condition struct {
 	DiskFull bool   // commits wait for space, although Flush succeeds
 	Clients  int    // sessions of applications
 	Follows  string // host:port of the primary that a replica is connected to; "" if there is none
+	// Unanswered reports that a replica has got no log from that primary yet, which may still reject it. That is no
+	// fault: a primary of MariaDB first reads its log up to the position of the replica.
+	Unanswered bool
 	// Delay is the setting that makes a replica apply changes late; nil if there is none.
 	Delay *words.Obstacle
 

@@ -141,6 +141,8 @@ func (c mariaControl) condition(ctx context.Context, sources []row) (Condition, 
 		return Condition{}, err
 	}
 	next.Delay, next.DiskFull, next.Clients = mariaDelay(sources), sessions.diskFull(), len(sessions.clients(r["account"]))
+	// Slave_IO_Running is Yes as soon as a replica has asked for the log. CHANGE MASTER has cleared the name of the file.
+	next.Unanswered = len(sources) > 0 && sources[0]["Master_Log_File"] == ""
 	next.State, err = mariaState(ctx, c, sources)
 	return next, err
 }

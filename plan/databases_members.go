@@ -78,6 +78,9 @@ func (m *member) replaced(all records) bool {
 // follows reports whether the member is a working replica of a reachable primary, and has its history.
 func (m *member) follows(primary *member) bool { return m.Follows(primary.Member) && !m.differs }
 
+// acceptedBy reports whether the member follows a primary that has begun to send its log.
+func (m *member) acceptedBy(primary *member) bool { return m.follows(primary) && !m.State.Unanswered }
+
 // problem describes the error of a member.
 func (m *member) problem() words.Message {
 	if database.FaultOf(m.Err) == database.Unreachable {

@@ -59,13 +59,13 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 			missing = append(missing, r.checkIdle(ctx, s, m)...)
 			continue
 		}
-		if m.follows(s.target) {
+		if m.acceptedBy(s.target) {
 			m.former, m.needsRebuild = false, false
 			m.rejoin.Done()
 			continue
 		}
 		missing = append(missing, r.replicationProblem(m))
-		if m.rejoinDue() {
+		if m.rejoinDue() && !m.follows(s.target) {
 			change = "replicate from " + string(r.run.To)
 		}
 	}
@@ -160,6 +160,9 @@ func (m *member) rejoinDue() bool { return (m.Err == nil || m.needsRebuild) && m
 
 // replicationProblem returns the reason why a member is not a replica of the new primary.
 func (r *databases) replicationProblem(m *member) words.Message {
+	if m.Err == nil && m.State.Unanswered && m.State.Stopped == "" {
+		return words.Plainf("%s has got no log from its primary yet", m)
+	}
 	problem := words.Plainf("%s is not a replica of %s", m, r.run.To)
 	if m.Err != nil {
 		problem = m.problem()

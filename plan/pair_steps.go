@@ -140,7 +140,7 @@ func (r *databases) checkPair(ctx context.Context, s replicaSet, all records) Co
 	for _, m := range s.others {
 		awaited := m == partner || r.run.Database == ""
 		mustFollow := awaited && !m.RestoreOnly && !r.kept(m)
-		if mustFollow && !m.follows(s.target) {
+		if mustFollow && !m.acceptedBy(s.target) {
 			missing = append(missing, r.replicationProblem(m))
 		}
 	}

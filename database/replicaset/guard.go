@@ -138,6 +138,9 @@ func (g *Guard) replicates(ctx context.Context, db *database.Config, site, prima
 	defer done()
 	i := slices.IndexFunc(all, func(m *Member) bool { return m.Site == site })
 	for range all { // replicas can form a ring
+		if all[i].State.Unanswered { // if it is rejected, only a replaced member gets a rebuild
+			return false
+		}
 		if i = slices.IndexFunc(all, all[i].Follows); i < 0 {
 			return false
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 )
@@ -105,9 +106,29 @@ func (p *pair) testAbortedProtect() {
 	if out, _ := p.pharos("remote", "", "status", "--verbose"); !strings.Contains(strings.Join(strings.Fields(out), " "), remedy) {
 		p.t.Fatalf("found no %q in\n%s", remedy, out)
 	}
+	rejectLate := func() {}
+	if p.servers.name == "mariadb" {
+		rejectLate = p.holdRequestForLog("remote", "city-a")
+	}
 	p.must("city-a", "yes\nyes\n", append(strings.Fields(remedy)[1:], "--reason", "CHG-204: repeated by hand")...)
+	rejectLate()
 	p.awaitSync()
 	p.checkSameRows("city-a")
+}
+
+// holdRequestForLog keeps a primary of MariaDB from answering a new replica, unless they use TLS. The replica shows running
+// threads meanwhile. release returns when the guards have seen it so.
+func (p *pair) holdRequestForLog(replica, primary string) (release func()) {
+	const binlogDump = "@ih,24,16 0x0012" // the sequence number 0, and COM_BINLOG_DUMP
+	restore := p.drop(primary, "ip saddr 10.1.0."+addresses[replica]+" tcp dport 3306 "+binlogDump)
+	return func() {
+		testkit.Until(p.t, replica+" has a source", func() bool {
+			source, _ := p.servers.try(replica, "SHOW SLAVE STATUS")
+			return source != ""
+		})
+		time.Sleep(3 * replicaset.GuardInterval)
+		restore()
+	}
 }
 
 // awaitStep waits until the last run is in a step.
