@@ -44,7 +44,7 @@ func (c content) identify() serial.Content {
 //	S2  No IXFR starts from another content than the secondary has.
 //	S3  After the heal, all nodes transfer the same version, and all secondaries have it.
 //	S4  A node without quorum writes no version, unless it has an order that was given
-//	    without quorum, or just before its loss.
+//	    without quorum, or just before its loss or the stop of a node.
 //	S5  At rest, a secondary has the answers of a side that it reaches and that has quorum or such an order.
 type zone struct {
 	w           *World
