@@ -159,12 +159,18 @@ var hinderPlans = []policy.AlarmCode{
 // all sites, and replicas and copies in that metro.
 func (v *view) hindersFailback(services []Service, metro policy.MetroID, faults []Problem) bool {
 	gone, _ := v.unreachableSites()
-	incomplete := slices.ContainsFunc(v.copiesFor(services, metro), func(c Copy) bool { return c.CompleteTo.IsZero() })
+	copies := v.copiesFor(services, metro)
+	incomplete := slices.ContainsFunc(copies, func(c Copy) bool { return c.CompleteTo.IsZero() })
+	// Files have no copy there if an override has made that metro their source.
+	turned := slices.ContainsFunc(v.copies, func(c Copy) bool {
+		needed := slices.ContainsFunc(services, func(s Service) bool { return slices.Contains(c.Services, s.Service) })
+		return needed && !slices.ContainsFunc(copies, func(there Copy) bool { return there.Name == c.Name })
+	})
 	hinders := func(f Problem) bool {
 		there := slices.ContainsFunc(f.dependsOn, func(site policy.SiteID) bool { return v.site(site).Metro == metro })
 		return f.Code == policy.AlarmLinkDown || there && !f.Ending && slices.Contains(hinderPlans, f.Code)
 	}
-	return len(gone) > 0 || incomplete || slices.ContainsFunc(faults, hinders)
+	return len(gone) > 0 || incomplete || turned || slices.ContainsFunc(faults, hinders)
 }
 
 // copiesFor returns the copies in a metro of the data that services need.
