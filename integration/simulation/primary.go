@@ -27,9 +27,8 @@ type primary struct {
 	hadOrder bool          // see zone.proposed
 
 	// See zone.followOrders.
-	arrivals   map[policy.Stamp]time.Duration // of orders
-	hadQuorum  bool
-	lastServed time.Time // as its disk had it at the start
+	arrivals  map[policy.Stamp]time.Duration // of orders
+	hadQuorum bool
 }
 
 func newPrimary(n *node) *primary {
@@ -37,7 +36,6 @@ func newPrimary(n *node) *primary {
 		return nil
 	}
 	p := &primary{rules: serial.NewZone(zoneName, 0), reports: map[policy.NodeID]serial.Report{}, history: map[uint32]content{}}
-	p.lastServed = n.disk.stamped
 	p.rules.SetSecondaries(n.w.zone.ids(), n.time())
 	return p
 }

@@ -48,7 +48,7 @@ func (z *zone) ordered(n *node, entries []policy.Entry, changedAnswers bool) {
 	}
 }
 
-// followOrders notes the orders that a node got shortly before it lost quorum, or stopped. The majority may
+// followOrders notes the orders that a node got shortly before it lost quorum. The majority may
 // lack them, so they may reach the secondaries, but need not. Older orders excuse nothing.
 func (z *zone) followOrders(n *node, c serial.Cluster) {
 	const step = time.Second // the node notices the end of that time at its next step
@@ -65,13 +65,22 @@ func (z *zone) followOrders(n *node, c serial.Cluster) {
 				p.arrivals[stamp] = -time.Hour
 			}
 		}
-		beforeLoss := lost && z.w.now-p.arrivals[stamp] <= 2*c.VoteTTL+step
-		beforeStop := starting && !p.lastServed.IsZero() && p.lastServed.Sub(stamp.Time()) <= 2*c.VoteTTL
-		if _, known := z.alone[stamp]; !known && (beforeLoss || beforeStop) {
+		if _, known := z.alone[stamp]; !known && lost && z.w.now-p.arrivals[stamp] <= 2*c.VoteTTL+step {
 			z.alone[stamp] = false
 		}
 	}
 	p.hadQuorum = c.Quorum
+}
+
+// restarted notes the orders that a node got shortly before it stopped, like followOrders. It has read only its disk so far.
+func (z *zone) restarted(n *node, lastServed time.Time) {
+	for s := range n.Replica.Entries(orderKinds...) {
+		stamp := s.Entry.Stamp
+		recent := !lastServed.IsZero() && lastServed.Sub(stamp.Time()) <= 2*voteTTL
+		if _, known := z.alone[stamp]; !known && recent {
+			z.alone[stamp] = false
+		}
+	}
 }
 
 // hasOrder reports whether a node has an order that was given without quorum, and whether such an order has
