@@ -159,12 +159,11 @@ var hinderPlans = []policy.AlarmCode{
 // all sites, and replicas and copies in that metro.
 func (v *view) hindersFailback(services []Service, metro policy.MetroID, faults []Problem) bool {
 	gone, _ := v.unreachableSites()
-	copies := v.copiesFor(services, metro)
-	incomplete := slices.ContainsFunc(copies, func(c Copy) bool { return c.CompleteTo.IsZero() })
-	// Files have no copy there if an override has made that metro their source.
-	turned := slices.ContainsFunc(v.copies, func(c Copy) bool {
-		needed := slices.ContainsFunc(services, func(s Service) bool { return slices.Contains(c.Services, s.Service) })
-		return needed && !slices.ContainsFunc(copies, func(there Copy) bool { return there.Name == c.Name })
+	incomplete := slices.ContainsFunc(v.copiesFor(services, metro), func(c Copy) bool { return c.CompleteTo.IsZero() })
+	// An override may have made that metro the source of their files.
+	turned := slices.ContainsFunc(v.datasets, func(d policy.DatasetStatus) bool {
+		needed := slices.ContainsFunc(services, func(s Service) bool { return s.Service == d.Service })
+		return needed && v.site(d.Source).Metro == metro
 	})
 	hinders := func(f Problem) bool {
 		there := slices.ContainsFunc(f.dependsOn, func(site policy.SiteID) bool { return v.site(site).Metro == metro })

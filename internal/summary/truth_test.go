@@ -233,10 +233,10 @@ func TestEachStateOnTheWayBackHasANextStep(t *testing.T) {
 	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{noReplica}}), "→ pharos failback to-remote --dry-run")
 	uploads := Copy{Name: "uploads", Services: []policy.ServiceID{"s000"}, Site: "city-a"}
 	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{uploads}}), "→ pharos failback to-remote --dry-run")
-	back := Copy{Name: "uploads", Services: uploads.Services, Site: "city-a", CompleteTo: noon}
-	turned := Copy{Name: "uploads", Services: uploads.Services, Site: "remote", CompleteTo: noon} // as by an override
-	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{back, turned}}), "→ pharos failback to-remote --reason")
-	wantOnScreen(t, screenOf(st, NodeReport{Copies: []Copy{turned}}), "→ pharos failback to-remote --dry-run")
+	for source, want := range map[policy.SiteID]string{"remote": "--reason", "city-a": "--dry-run", "city-b": "--dry-run"} {
+		files := policy.DatasetStatus{Dataset: "uploads", Service: "s000", Source: source}
+		wantOnScreen(t, screenOf(st, NodeReport{Datasets: []policy.DatasetStatus{files}}), "→ pharos failback to-remote "+want)
+	}
 
 	linkDown := policy.AlarmStatus{Code: policy.AlarmLinkDown, Cause: "x"}
 	wantOnScreen(t, screenOf(st, NodeReport{Faults: []policy.AlarmStatus{linkDown}}), "→ pharos failback to-remote --dry-run")
