@@ -166,7 +166,7 @@ var testsMayImport = map[string][]string{
 
 	"integration/shop": {"plan"},
 
-	"integration/databases": {"internal/doctor", "store/storetest", "policy", "plan", "database/failover", "database", "database/lag", "integration/lab/host", "integration/lab/wan"},
+	"integration/databases": {"internal/doctor", "store/storetest", "policy", "plan", "database/failover", "database/replicaset", "database", "database/lag", "integration/lab/host", "integration/lab/wan"},
 
 	"integration/replication": {"replication/objects", "store", "store/storetest", "internal/api", "integration/lab/host", "integration/lab/lab"},
 }
