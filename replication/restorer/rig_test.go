@@ -27,8 +27,10 @@ type rig struct {
 	cfg  replication.Config
 	stop func() // ends the node
 
+	operating sync.Mutex // several places work at the same time
+
 	running bool     // the service
-	failing sync.Map // true for "prepare", "stop" or "start". A retry reads it after a timer, which synchronizes nothing
+	failing sync.Map // true for "prepare", "stop" or "start"
 	mounts  sync.Map // Destination.Mounts, by the path
 	during  sync.Map // a func() that is called while a program runs, by its name
 	slow    bool     // the preparation does not end
@@ -69,10 +71,9 @@ func (r *rig) start() {
 }
 
 func (r *rig) fakeSystem(alive context.Context, crash func()) system {
-	var operating sync.Mutex // several places work at the same time
 	do := func(event string, f func() error) error {
-		operating.Lock()
-		defer operating.Unlock()
+		r.operating.Lock()
+		defer r.operating.Unlock()
 		r.left--
 		if r.left == -1 {
 			crash()
@@ -144,8 +145,12 @@ func (r *rig) set(tasks ...Task) {
 	synctest.Wait()
 }
 
+// pass lets retries run. Their timers synchronize nothing, so the lock orders them after the test's last use of the events.
 func (r *rig) pass(d time.Duration) {
-	time.Sleep(d)
+	r.operating.Lock()
+	passed := time.After(d)
+	r.operating.Unlock()
+	<-passed
 	synctest.Wait()
 }
 
