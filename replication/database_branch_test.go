@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // TestFormerPrimaryNeedsReason has the log of the member b since an hour.
@@ -60,36 +57,6 @@ func TestFormerPrimaryIsAccepted(t *testing.T) {
 		if got := j.state.LogSource.Heirs; !slices.Equal(got, c.want) {
 			t.Errorf("%s: found the heirs %q, want %q", name, got, c.want)
 		}
-	}
-}
-
-// TestInterruptedRunSeeksFormerPrimary interrupts a run before its first step. An order to accept must still reach the members.
-func TestInterruptedRunSeeksFormerPrimary(t *testing.T) {
-	member, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = member.Close() }()
-	var asked atomic.Bool
-	go func() {
-		if conn, err := member.Accept(); err == nil {
-			asked.Store(true)
-			_ = errors.Join(member.Close(), conn.Close()) // the answer does not matter
-		}
-	}()
-	dir := t.TempDir()
-	testkit.WriteFiles(t, dir, map[string]string{"dsn": "postgres://pharos@" + member.Addr().String() + "/postgres"})
-
-	rig, _ := newPointRig(t)
-	rig.dataset.Points.Database = &Database{Engine: database.PostgreSQL, Logins: []database.Login{{File: dir + "/dsn"}}}
-	rig.accept = true
-	interrupted, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := rig.do(interrupted); !errors.Is(err, context.Canceled) {
-		t.Errorf("found the error %v, want an interruption", err)
-	}
-	if !asked.Load() {
-		t.Error("found no connection to the member")
 	}
 }
 

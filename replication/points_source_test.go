@@ -3,10 +3,14 @@
 package replication
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -149,4 +153,34 @@ func TestHoldReachesOwnerByStore(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestInterruptedRunSeeksFormerPrimary interrupts a run before its first step. An order to accept must still reach the members.
+func TestInterruptedRunSeeksFormerPrimary(t *testing.T) {
+	member, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = member.Close() }()
+	var asked atomic.Bool
+	go func() {
+		if conn, err := member.Accept(); err == nil {
+			asked.Store(true)
+			_ = errors.Join(member.Close(), conn.Close()) // the answer does not matter
+		}
+	}()
+	dir := t.TempDir()
+	testkit.WriteFiles(t, dir, map[string]string{"dsn": "postgres://pharos@" + member.Addr().String() + "/postgres"})
+
+	rig, _ := newPointRig(t)
+	rig.dataset.Points.Database = &Database{Engine: database.PostgreSQL, Logins: []database.Login{{File: dir + "/dsn"}}}
+	rig.accept = true
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := rig.do(interrupted); !errors.Is(err, context.Canceled) {
+		t.Errorf("found the error %v, want an interruption", err)
+	}
+	if !asked.Load() {
+		t.Error("found no connection to the member")
+	}
 }
