@@ -54,7 +54,11 @@ func (s *speaker) up(peers ...string) {
 func (s *speaker) bfdUp() {
 	s.t.Helper()
 	eventually(s.t, func() error {
-		for _, p := range s.status().Peers {
+		peers := s.status().Peers
+		if len(peers) == 0 { // it has not started yet
+			return fmt.Errorf("%s has no sessions", s.cfg.Address)
+		}
+		for _, p := range peers {
 			if !p.Up || p.BFD != "up" {
 				return fmt.Errorf("no BFD session of %s: %+v", s.cfg.Address, p)
 			}
