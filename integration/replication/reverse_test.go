@@ -1,8 +1,8 @@
 package replication
 
 import (
-	"fmt"
 	mathrand "math/rand/v2"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -66,8 +66,18 @@ func TestReturningSource(t *testing.T) {
 			if got := storetest.Content(t, here, "lost") + ", " + storetest.Content(t, here, "once/0-1"); got != "never copied, changed, and never copied" {
 				t.Errorf("the former source lost a change: %.60q", got)
 			}
-			if list := fmt.Sprint(s.Kept.First); !strings.Contains(list, "- once/0-3") || s.Kept.Count < 3 { // also lost and once/0-1
-				t.Errorf("kept: %+v", s.Kept)
+			want := []string{"* once/0-1"}
+			for _, key := range []string{"lost", "once/0-3"} {
+				_, err := there.Stat(t.Context(), key)
+				if added := err == nil; added && name == "frozen" {
+					continue // its run may add objects until it reads the direction again
+				}
+				want = append(want, "- "+key)
+			}
+			for _, line := range want {
+				if !slices.Contains(s.Kept.First, line) {
+					t.Errorf("found the kept objects %+v, want %q among them", s.Kept, line)
+				}
 			}
 			successor.pharos("replication", "run", "all", "--discard", "--to", "source")
 			successor.identical(direct)
