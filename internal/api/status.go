@@ -24,7 +24,7 @@ type Version struct {
 	Version string    `json:"version" doc:"release, or the commit of a development build" example:"0.2.0"`
 	Commit  string    `json:"commit,omitempty"`
 	Built   time.Time `json:"built,omitzero" doc:"time of the commit"`
-	Go      string    `json:"go" example:"go1.26.8"`
+	Go      string    `json:"go" example:"go1.27.5"`
 	OS      string    `json:"os" example:"linux/amd64"`
 }
 
