@@ -62,8 +62,8 @@ func (h handle) describe() (file, error) {
 	}
 	s := info.Sys().(*syscall.Stat_t)
 	f := file{
-		attributes: attributes{mode: info.Mode(), user: int(s.Uid), group: int(s.Gid), modified: info.ModTime()},
-		inode:      inode{Volume: s.Dev, Number: s.Ino, Changed: s.Ctim.Nano(), Shared: s.Nlink > 1 && !info.IsDir()},
+		mode: info.Mode(), user: int(s.Uid), group: int(s.Gid), modified: info.ModTime(),
+		inode: inode{Volume: s.Dev, Number: s.Ino, Changed: s.Ctim.Nano(), Shared: s.Nlink > 1 && !info.IsDir()},
 	}
 	switch info.Mode().Type() {
 	case 0:

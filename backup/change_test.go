@@ -134,7 +134,7 @@ func TestHugeSourceIsComparedByASample(t *testing.T) {
 	b.put("image", random(2, 2*fewBytes))
 	now := b.backup(r, false)
 	now.Size = 100 << 30
-	c := comparison{Repository: r, Change: Change{OfBytes: good.Size}}
+	c := comparison{Repository: r, OfBytes: good.Size}
 	if err := c.trees(t.Context(), good, now); err != nil || c.Bytes == 0 || c.Bytes != c.OfBytes || c.Files != 1 || len(c.goneBlocks) > 128 {
 		t.Errorf("found %+v with %d of 256 blocks, %v", c.Change, len(c.goneBlocks), err)
 	}
@@ -239,7 +239,7 @@ func TestRetentionOfSuspectAndMisdatedPoints(t *testing.T) {
 	} {
 		var points []Point
 		for i, m := range tc.made {
-			p := Point{Time: time.Unix(int64(60*m.minute), 0), note: note{Serial: uint64(i + 1)}}
+			p := Point{Time: time.Unix(int64(60*m.minute), 0), Serial: uint64(i + 1)}
 			if m.suspect {
 				p.Suspect = &Change{}
 			}

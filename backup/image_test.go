@@ -76,7 +76,7 @@ func TestImagesThatNeedOtherFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want[:6], (&images{source: from}).dependencies([]Point{{note: note{Dependencies: want}}})); diff != "" {
+	if diff := cmp.Diff(want[:6], (&images{source: from}).dependencies([]Point{{Dependencies: want}})); diff != "" {
 		t.Errorf("without reading (-want +got):\n%s", diff)
 	}
 

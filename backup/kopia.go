@@ -168,14 +168,12 @@ func Create(ctx context.Context, o Options) (*Repository, error) {
 func writeConfig(folder string, partly bool) (file string, err error) {
 	registerStorage()
 	config := repo.LocalConfig{
-		Storage: &blob.ConnectionInfo{Type: storageType, Config: struct{}{}},
-		Caching: &content.CachingOptions{},
-		ClientOptions: repo.ClientOptions{
-			Hostname: identity, Username: identity,
-			FormatBlobCacheDuration: -1, // the store may have been emptied
-			ReadOnly:                folder == "",
-			PermissiveCacheLoading:  partly,
-		},
+		Storage:  &blob.ConnectionInfo{Type: storageType, Config: struct{}{}},
+		Caching:  &content.CachingOptions{},
+		Hostname: identity, Username: identity,
+		FormatBlobCacheDuration: -1, // the store may have been emptied
+		ReadOnly:                folder == "",
+		PermissiveCacheLoading:  partly,
 	}
 	if folder == "" {
 		folder, err = os.MkdirTemp("", "pharos-recovery-")

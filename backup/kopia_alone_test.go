@@ -96,7 +96,7 @@ func restoreWithKopia(t *testing.T, bucket *s3.Options, password string) (to str
 	// kopia repository connect s3 --readonly
 	storage, err := s3.New(ctx, bucket, false)
 	must(err)
-	must(repo.Connect(ctx, config, storage, password, &repo.ConnectOptions{ClientOptions: repo.ClientOptions{ReadOnly: true}}))
+	must(repo.Connect(ctx, config, storage, password, &repo.ConnectOptions{ReadOnly: true}))
 	r, err := repo.Open(ctx, config, password, nil)
 	must(err)
 	defer func() { _ = r.Close(ctx) }()

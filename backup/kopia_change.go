@@ -87,7 +87,7 @@ func (r *Repository) follow(ctx context.Context, p *Point, earlier []Point, from
 	}
 	good := history.LatestGood()
 	replaced := from.Replaces != nil && from.Replaces(history)
-	c := comparison{Repository: r, Change: Change{Good: good.Time, OfBytes: good.Size, Replaced: replaced}, source: from.path}
+	c := comparison{Repository: r, Good: good.Time, OfBytes: good.Size, Replaced: replaced, source: from.path}
 	c.missingVolumes = missingVolumes(good, *p, from.Exclude)
 	if from.output != nil { // normal use changes all blocks of a base backup, so only its size shows a loss
 		c.Bytes, c.emptied = good.Size-p.Size, true
@@ -139,7 +139,7 @@ func (r *Repository) Changes(ctx context.Context, points []Point) ([]*Change, er
 			continue
 		}
 		pool.Go(func() error {
-			c := comparison{Repository: r, Change: Change{Good: before.ShownTime(), OfBytes: before.Size}}
+			c := comparison{Repository: r, Good: before.ShownTime(), OfBytes: before.Size}
 			if err := c.trees(ctx, before, points[i]); err != nil {
 				return fmt.Errorf("compare with the %s: %w", before.name(), err)
 			}

@@ -18,7 +18,7 @@ import (
 
 // storeMachine stores the files of a machine, and returns their folder.
 func (r *reading) storeMachine(ctx context.Context, m Machine, all bool) (top file, err error) {
-	top = file{path: ".", attributes: attributes{mode: fs.ModeDir | 0o700, modified: time.Now()}}
+	top = file{path: ".", mode: fs.ModeDir | 0o700, modified: time.Now()}
 	private := attributes{mode: 0o600, modified: top.modified}
 	var writers []*diskWriter
 	var total int64

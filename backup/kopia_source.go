@@ -66,7 +66,7 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 		before = earlier[Latest(earlier)].top()
 	}
 	// A single file gets a folder, so that all recovery points have the same shape.
-	around := file{path: ".", attributes: attributes{mode: fs.ModeDir | 0o755, modified: time.Now()}}
+	around := file{path: ".", mode: fs.ModeDir | 0o755, modified: time.Now()}
 	if r.from.output != nil {
 		defer func() { _ = r.from.output.Close() }()
 		var estimate int64
@@ -74,7 +74,7 @@ func (r *reading) store(ctx context.Context, earlier []Point, all bool) (top fil
 			estimate = earlier[Latest(earlier)].Size
 		}
 		r.progress.Found(1, estimate)
-		f := file{path: r.from.path, attributes: attributes{mode: 0o600, modified: around.modified}}
+		f := file{path: r.from.path, mode: 0o600, modified: around.modified}
 		f.id, f.size, err = r.put(ctx, outputFormat, r.counted(r.from.output))
 		if err != nil {
 			return top, fmt.Errorf("%s: %w", f.path, err)

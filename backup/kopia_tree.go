@@ -107,8 +107,10 @@ func newEntry(f file) entry {
 
 // file returns the entry as a file at a path.
 func (e entry) file(path string) file {
-	f := file{path: path, link: string(e.Target), device: e.Device, inode: e.Inode, id: e.ObjectID, total: e.DirSummary}
-	f.mode = os.FileMode(e.Permissions)&fs.ModBits | entryTypes[e.Type] | nodeTypes[e.Node]
+	f := file{
+		path: path, link: string(e.Target), device: e.Device, inode: e.Inode, id: e.ObjectID, total: e.DirSummary,
+		mode: os.FileMode(e.Permissions)&fs.ModBits | entryTypes[e.Type] | nodeTypes[e.Node],
+	}
 	f.user, f.group, f.modified = int(e.UserID), int(e.GroupID), e.ModTime.ToTime()
 	if f.mode.IsRegular() {
 		f.size = e.FileSize

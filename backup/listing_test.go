@@ -16,7 +16,7 @@ import (
 func TestListingInBatches(t *testing.T) {
 	var files []file
 	for i, mode := range []fs.FileMode{0, fs.ModeNamedPipe, 0, fs.ModeSymlink, 0} {
-		files = append(files, file{path: fmt.Sprint(i), attributes: attributes{mode: mode, modified: time.Unix(int64(9-i), 0)}, size: 10})
+		files = append(files, file{path: fmt.Sprint(i), mode: mode, modified: time.Unix(int64(9-i), 0), size: 10})
 	}
 	write := func(size int) []byte {
 		var text bytes.Buffer

@@ -62,7 +62,7 @@ func (r Retention) nextLogFrom(points []Point, held func(Point) bool, restores [
 			limit = p.End
 		}
 	}
-	expired := r.expired(append(slices.Clone(points), Point{Time: now, End: now, note: note{Serial: math.MaxUint64}}), nil, now)
+	expired := r.expired(append(slices.Clone(points), Point{Time: now, End: now, Serial: math.MaxUint64}), nil, now)
 	for _, p := range onlyGood(points) {
 		stays := !slices.ContainsFunc(expired, func(e Point) bool { return e.End.Equal(p.End) })
 		advances := p.End.After(from)

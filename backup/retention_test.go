@@ -12,7 +12,7 @@ func TestRestoresDisplaceNoEarlierPoints(t *testing.T) {
 	minute := func(m float64) time.Time { return time.Unix(int64(m*60), 0) }
 	var points []Point
 	for n := uint64(5); n > 0; n-- {
-		points = append(points, Point{Time: minute(float64(n)), note: note{Serial: n}})
+		points = append(points, Point{Time: minute(float64(n)), Serial: n})
 	}
 	for _, c := range []struct {
 		restores []time.Time

@@ -23,10 +23,8 @@ type Sites struct {
 func LeftoverAlarm(vip netip.Addr) policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmVIPNotAnnounced, Severity: policy.Warning, Cause: "vip/" + vip.String(),
-		Fault: policy.Fault{
-			Title:  "the VIP " + vip.String() + " is no longer announced, but still on this host",
-			Effect: "programs on this host can't reach it at other nodes",
-		},
+		Title:  "the VIP " + vip.String() + " is no longer announced, but still on this host",
+		Effect: "programs on this host can't reach it at other nodes",
 		Remedy: fmt.Sprintf("run as root on that host: ip address del %s/%d dev %s", vip, vip.BitLen(), device),
 	}
 }
@@ -36,11 +34,9 @@ func sessionAlarm(p PeerStatus, state string, sites Sites) policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmBGPSessionDown, Cause: "bgp/" + p.Address.String(), Since: cmp.Or(p.FlappingSince, p.Since),
 		DependsOn: append([]policy.SiteID{sites.Own}, sites.Routers[p.Address]...),
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("the BGP session with %s %s", p.Address, state),
-			Reason: p.LastError,
-			Effect: "if the router's other nodes stop or fail, its clients can lose services that appear up",
-		},
+		Title:     fmt.Sprintf("the BGP session with %s %s", p.Address, state),
+		Reason:    p.LastError,
+		Effect:    "if the router's other nodes stop or fail, its clients can lose services that appear up",
 	}
 }
 
@@ -63,24 +59,22 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 		case lasts && p.BFD != "" && p.BFD != "up" && p.BFDError == "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
-				Fault: policy.Fault{
-					Title:  "no BFD with " + peer,
-					Effect: "the router notices a dead node only after the hold time",
-				},
+				Title:  "no BFD with " + peer,
+				Effect: "the router notices a dead node only after the hold time",
 				Remedy: "check BFD on the router, the firewall, and that both sides agree on multihop; or set bfd: off",
 			})
 		}
 		if (lasts || flaps) && p.BFDError != "" { // also without a session: some routers require BFD first
 			add(policy.AlarmStatus{
 				Code: policy.AlarmBFDDown, Cause: "bfd/" + peer, Since: p.Since,
-				Fault:  policy.Fault{Title: "no BFD with " + peer, Reason: "this node can't use the port of BFD", Error: p.BFDError},
+				Title: "no BFD with " + peer, Reason: "this node can't use the port of BFD", Error: p.BFDError,
 				Remedy: "turn off the BFD of other programs on this host, or set bfd: off",
 			})
 		}
 		if p.RoutesReceived > maxReceived {
 			add(policy.AlarmStatus{
 				Code: policy.AlarmTooManyRoutes, Cause: "bgp-routes/" + peer,
-				Fault:  policy.Fault{Title: fmt.Sprintf("the router %s sends %d routes, which take memory", peer, p.RoutesReceived)},
+				Title:  fmt.Sprintf("the router %s sends %d routes, which take memory", peer, p.RoutesReceived),
 				Remedy: "configure it to send none",
 			})
 		}
@@ -91,15 +85,13 @@ func Alarms(s Status, reasons map[netip.Addr]string, sites Sites, now time.Time)
 		case v.Error != "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmVIPNotAnnounced, Cause: "vip/" + vip, Since: v.Since,
-				Fault: policy.Fault{Title: "the VIP " + vip + " is not announced", Reason: v.Error},
+				Title: "the VIP " + vip + " is not announced", Reason: v.Error,
 			})
 		case v.State == policy.RouteLowPreference && !v.Leaving && reasons[v.Address] != "":
 			add(policy.AlarmStatus{
 				Code: policy.AlarmVIPLowPreference, Cause: "vip/" + vip, Since: v.Since, DependsOn: []policy.SiteID{sites.Own},
-				Fault: policy.Fault{
-					Title:  "the VIP " + vip + " has low preference here",
-					Reason: reasons[v.Address],
-				},
+				Title:  "the VIP " + vip + " has low preference here",
+				Reason: reasons[v.Address],
 			})
 		}
 	}

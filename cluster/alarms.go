@@ -81,11 +81,9 @@ func (b BrokenPath) alarm(one, other policy.SiteID, since time.Time) policy.Alar
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: fmt.Sprintf("gossip/%s/%s", first, second), Shared: true, Since: since,
-		Fault: policy.Fault{
-			Title:  "gossip " + where + " is partly blocked",
-			Reason: b.Cause(),
-			Effect: "these nodes can miss orders and failovers, above all after a restart",
-		},
+		Title:  "gossip " + where + " is partly blocked",
+		Reason: b.Cause(),
+		Effect: "these nodes can miss orders and failovers, above all after a restart",
 		Remedy: b.Remedy(),
 	}
 }

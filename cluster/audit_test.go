@@ -296,9 +296,7 @@ func TestAFolderThatWasSetBackIsNoticed(t *testing.T) {
 	a := newAudit(t, n, AuditConfig{}, nil)
 	g.write(n, a.Add(order("ann", "1"), g.now)...)
 	backup := map[policy.EntryKey]*Sealed{}
-	for k, s := range n.disk {
-		backup[k] = s
-	}
+	maps.Copy(backup, n.disk)
 	g.write(n, append(a.Add(order("ann", "2"), g.now), a.Add(order("ann", "3"), g.now)...)...)
 	g.mustAgree(time.Second)
 	g.now = g.now.Add(time.Minute)

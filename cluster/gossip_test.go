@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -515,9 +516,7 @@ func TestKeyChangeNeverBlocksARepair(t *testing.T) {
 
 func members4(t *testing.T, members map[policy.NodeID]Member) map[policy.NodeID]Member {
 	out := map[policy.NodeID]Member{}
-	for id, m := range members {
-		out[id] = m
-	}
+	maps.Copy(out, members)
 	out["n4"] = Member{Site: "s4", Address: loopback(t, nextNet.Load(), 3), PublicKey: keyOf(4).Public().(publicKey)} // messages from another host would be dropped
 	return out
 }

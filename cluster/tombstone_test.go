@@ -27,9 +27,7 @@ func TestTombstonesGoOnceEveryNodeHeldThem(t *testing.T) {
 	g.order1(a, live)
 	g.mustAgree(time.Second)
 	before := map[policy.EntryKey]*Sealed{}
-	for k, s := range g.nodes["n3"].disk {
-		before[k] = s
-	}
+	maps.Copy(before, g.nodes["n3"].disk)
 	parted := true
 	g.drop = func(from, to policy.NodeID) bool { return parted && (from == "n3" || to == "n3") }
 	dead := g.entry(a, policy.KindDrain, "site/s1", "")

@@ -248,9 +248,7 @@ func TestEntriesOfUnknownAuthorsAreParkedAndJudgedAgain(t *testing.T) {
 	}
 	nine := b.cfg
 	nine.Members = map[policy.NodeID]Member{"n9": {Site: "s9", PublicKey: keyOf(9).Public().(ed25519.PublicKey)}}
-	for id, m := range g.members {
-		nine.Members[id] = m
-	}
+	maps.Copy(nine.Members, g.members)
 	reconfigure(nine)
 	if _, held := b.r.Get(forged[0].Entry.EntryKey()); held || b.r.Parked() != 0 {
 		t.Error("a forged entry came in")

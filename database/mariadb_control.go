@@ -109,7 +109,7 @@ func (c mariaControl) inspect(ctx context.Context) (Condition, error) {
 	sources, err := c.query(ctx, mariaReplication)
 	if denied(err) {
 		obstacles, err := c.privileges(ctx, true)
-		return Condition{State: State{Role: Unknown}, Writable: true, Obstacles: obstacles}, err
+		return Condition{Role: Unknown, Writable: true, Obstacles: obstacles}, err
 	}
 	if err != nil {
 		return Condition{}, err

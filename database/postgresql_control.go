@@ -199,7 +199,7 @@ func (c pgControl) inspect(ctx context.Context) (Condition, error) {
 func (c pgControl) inspectRole(ctx context.Context) (Condition, error) { return c.condition(ctx, nil) }
 
 func (c pgControl) condition(ctx context.Context, obstacles []row) (Condition, error) {
-	next := Condition{State: State{Role: Unknown}, Writable: true}
+	next := Condition{Role: Unknown, Writable: true}
 	for _, r := range obstacles {
 		next.Obstacles = append(next.Obstacles, words.NewObstacle(r["cause"], r["next"]).VitalIf(r["vital"] == "t"))
 	}

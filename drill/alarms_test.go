@@ -69,7 +69,7 @@ func TestRealRunsEndDrills(t *testing.T) {
 	began := time.Now().Add(-time.Hour)
 	before, after := began.Add(-time.Minute), began.Add(time.Minute)
 	cfg := Config{Plans: []Plan{{Name: "p", Places: map[string]policy.SiteID{"uploads": "here"}}}}
-	other, restores := plan.Request{Plan: "other"}, []plan.Restore{{Choice: replication.Choice{Dataset: "uploads"}}}
+	other, restores := plan.Request{Plan: "other"}, []plan.Restore{{Dataset: "uploads"}}
 	for name, tt := range map[string]struct {
 		run  plan.Run
 		ends bool

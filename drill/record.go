@@ -37,7 +37,7 @@ var sequence = []plan.Step{plan.StepCheck, plan.StepSync, plan.StepStart, plan.S
 func newRecord(p *Plan, q Request, now time.Time) plan.Run {
 	// The ID is longer than that of a real run, which must never get the commands for a drill.
 	r := plan.Run{
-		ID: p.Name + "-" + strings.ToLower(rand.Text()[:6]), Request: plan.Request{Plan: p.Name, Kind: plan.Drill, Reason: q.Reason},
+		ID: p.Name + "-" + strings.ToLower(rand.Text()[:6]), Plan: p.Name, Kind: plan.Drill, Reason: q.Reason,
 		Author: q.Author, From: p.From, To: p.To, Owner: p.Node, Datasets: slices.Concat(p.Restorable, p.Copies),
 		Sequence: sequence, State: plan.Running, Step: plan.StepCheck, Steps: []plan.StepRecord{}, Started: now.UTC().Truncate(time.Millisecond),
 		Outage: plan.Outage{Goal: p.RTO}, Drill: &plan.DrillRecord{Dir: p.Dir, Time: q.At, AsOf: q.AsOf, Keep: q.Keep, NotRehearsed: p.notRehearsed()},

@@ -27,7 +27,7 @@ func TestExpired(t *testing.T) {
 		}
 	}
 	run := func(name string) []plan.Run {
-		return []plan.Run{{Request: plan.Request{Plan: name}, Started: on(15).Add(time.Hour)}}
+		return []plan.Run{{Plan: name, Started: on(15).Add(time.Hour)}}
 	}
 	for name, tt := range map[string]struct {
 		before int

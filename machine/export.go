@@ -69,7 +69,7 @@ type fault struct {
 func NewExport(socket string, open func(context.Context) (*Stored, error)) *Export {
 	return &Export{
 		socket: socket, open: open, ready: make(chan struct{}), damage: map[string]fault{},
-		copier: copier{done: map[string]int64{}, pulled: map[string]time.Time{}, flushed: map[string]bool{}},
+		done: map[string]int64{}, pulled: map[string]time.Time{}, flushed: map[string]bool{},
 	}
 }
 

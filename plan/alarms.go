@@ -66,7 +66,7 @@ func alarms(cfg Config, all records, status policy.Status, checks map[string]For
 func (f Forecast) alarm(p Plan) policy.AlarmStatus {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPlanWouldFail, Severity: policy.Warning, Cause: "plan/" + p.Name, Shared: true, Since: f.failing, DependsOn: append(slices.Clone(p.From), p.To),
-		Fault:   policy.Fault{Title: fmt.Sprintf("files of plan %s are copied from a metro that does not serve", p.Name)},
+		Title:   fmt.Sprintf("files of plan %s are copied from a metro that does not serve", p.Name),
 		Command: Request{Kind: f.Kind, Plan: p.Name}.dryRun(),
 	}
 	if len(f.Obstacles) > 0 {

@@ -35,7 +35,7 @@ func TestAlarms(t *testing.T) {
 	started := now.Add(-time.Minute)
 	run := func(change func(*Run)) policy.Entry {
 		r := Run{
-			ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, From: allSites[:2], To: "remote", Owner: "edge-r", Sequence: moveSequence, State: Running, Step: StepSync, Started: started,
+			ID: "p-1", Plan: "p", Kind: Switchover, From: allSites[:2], To: "remote", Owner: "edge-r", Sequence: moveSequence, State: Running, Step: StepSync, Started: started,
 			Steps: []StepRecord{{Step: StepSync, Ended: started, Evidence: "the primary of orders is unreachable"}},
 		}
 		change(&r)
@@ -122,7 +122,7 @@ func TestBlockedWritesAreCritical(t *testing.T) {
 		{Switchover, Paused, StepVerify, time.Minute, policy.AlarmRunPaused, false},
 		{Failover, Running, StepPromote, time.Minute, "", false},
 	} {
-		r := Run{Request: Request{Kind: tt.kind}, Sequence: moveSequence, State: tt.state, Step: tt.step, Blocked: now.Add(-tt.blocked)}
+		r := Run{Kind: tt.kind, Sequence: moveSequence, State: tt.state, Step: tt.step, Blocked: now.Add(-tt.blocked)}
 		if a := r.alarm(Config{}, policy.Status{Now: now}, records{}); a.Code != tt.code || (a.Severity == policy.Critical) != tt.critical {
 			t.Errorf("%+v: found %+v", tt, a)
 		}

@@ -242,10 +242,8 @@ func (r records) bypassAlarms(now time.Time) (list []policy.AlarmStatus) {
 		if now.Sub(b.At) < bypassAlarm {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmApprovalsBypassed, Severity: policy.Critical, Cause: "plan/bypass/" + b.entry.Key, Shared: true, Since: b.At,
-				Fault: policy.Fault{
-					Title:  "an operator has used --break-glass approvals",
-					Reason: fmt.Sprintf("%s, by %s%s", b.Subject, b.entry.Author, words.Prefix(": ", b.entry.Reason)),
-				},
+				Title:   "an operator has used --break-glass approvals",
+				Reason:  fmt.Sprintf("%s, by %s%s", b.Subject, b.entry.Author, words.Prefix(": ", b.entry.Reason)),
 				Remedy:  "ask that operator, then acknowledge this alarm",
 				Command: "pharos audit list",
 			})

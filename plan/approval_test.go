@@ -260,7 +260,7 @@ func TestApprovalsOfTwinRequests(t *testing.T) {
 
 func TestOneRequestForApprovalsOfEachAuthor(t *testing.T) {
 	withApprovals(t, func(d *desk) {
-		ahead := Run{ID: "p-0", Request: Request{Plan: "p", Kind: Failback}, From: allSites[2:], To: "city-a", State: Done, Steps: []StepRecord{{}}, Started: time.Now().AddDate(1, 0, 0)}
+		ahead := Run{ID: "p-0", Plan: "p", Kind: Failback, From: allSites[2:], To: "city-a", State: Done, Steps: []StepRecord{{}}, Started: time.Now().AddDate(1, 0, 0)}
 		_ = storeRecord(d.ctx, d.at("edge-r1").cluster, policy.KindRun, ahead.ID, ahead, 0, "ann", "a wrong clock", false)
 		d.request(Request{Kind: Failover, DataLoss: true})
 		first := d.id
@@ -299,7 +299,7 @@ func TestRunFromANodeWithoutTheRuleIsRejected(t *testing.T) {
 
 func TestLaterQuestionsNeedApprovals(t *testing.T) {
 	now, cfg := time.Now(), Config{Nodes: allNodes}
-	m := newMachine(Run{ID: "p-1", Request: Request{Kind: Failover}, Sequence: moveSequence, State: Running, Step: StepSync}, Plan{Approvals: 2})
+	m := newMachine(Run{ID: "p-1", Kind: Failover, Sequence: moveSequence, State: Running, Step: StepSync}, Plan{Approvals: 2})
 	all := records{approvals: map[string][]Approval{}}
 	asks := Condition{Question: &Question{Losses: []policy.Loss{{Object: "orders"}}}}
 	approve := func(user string) {

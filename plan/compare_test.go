@@ -154,7 +154,7 @@ func TestComparisonYieldsToEmergency(t *testing.T) {
 		if err != nil || slow.running.Load() != 1 {
 			t.Errorf("found %v and %d comparisons, expected one", err, slow.running.Load())
 		}
-		rescue := Run{Request: Request{Database: "orders", Site: "city-b", Kind: Failover}, To: "city-b"}
+		rescue := Run{Database: "orders", Site: "city-b", Kind: Failover, To: "city-b"}
 		if err := rescue.replaces(&run, w.console().config()); err != nil {
 			t.Errorf("a failover within the pair is refused: %v", err)
 		}

@@ -90,10 +90,8 @@ func (r records) errantAlarms() []policy.AlarmStatus {
 			if p := r.primaries[s.Object]; p.Run == run.ID && slices.Contains(p.Replaced, s.Site) {
 				list = append(list, policy.AlarmStatus{
 					Code: policy.AlarmLostTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/lost/%s/%s", s.Object, s.Site), Shared: true, Since: run.Moved,
-					Fault: policy.Fault{
-						Title:  fmt.Sprintf("%s %s lost data", run.Verb(), run.ID),
-						Reason: s.String(),
-					},
+					Title:   fmt.Sprintf("%s %s lost data", run.Verb(), run.ID),
+					Reason:  s.String(),
 					Remedy:  run.errantRemedy(),
 					Command: "pharos plan report " + run.ID,
 				})

@@ -92,10 +92,8 @@ func (r *Run) fenceAlarms(cfg Config, now time.Time) []policy.AlarmStatus {
 			}
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s/%s", db.Name, m.Site, r.ID), Shared: true, Since: step.Started,
-				Fault: policy.Fault{
-					Title: fmt.Sprintf("%s %s can't block writes to %s", r.Verb(), r.ID, m.Instance),
-					Error: m.Error,
-				},
+				Title:   fmt.Sprintf("%s %s can't block writes to %s", r.Verb(), r.ID, m.Instance),
+				Error:   m.Error,
 				Remedy:  fmt.Sprintf("%s: run %s on its host", remedy, db.Engine.StopCommand),
 				Command: "pharos plan status " + r.ID,
 			})

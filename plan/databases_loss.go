@@ -36,7 +36,7 @@ func (r *databases) measureLoss(ctx context.Context, m, primary *member) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, database.LockExpiry) // the other members wait meanwhile
 	defer cancel()
-	loss := RealLoss{Errant: Errant{Instance: m.instance(), Primary: primary.Site}, Run: run}
+	loss := RealLoss{Instance: m.instance(), Primary: primary.Site, Run: run}
 	if m.differs {
 		loss.Error = "the position of a primary went back"
 	} else if found, err := m.errant(ctx, primary); err != nil {

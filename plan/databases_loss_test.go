@@ -66,7 +66,7 @@ func TestRealLossAfterSeveralFailovers(t *testing.T) {
 	all := records{primaries: map[string]replicaset.Primary{"orders": {Run: "2"}}}
 	for i, to := range []policy.SiteID{"remote", "city-b", "remote"} {
 		all.runs = append(all.runs, Run{
-			ID: fmt.Sprint(i), Request: Request{Kind: Failover}, From: allSites[:2], To: to, Databases: []string{"orders"},
+			ID: fmt.Sprint(i), Kind: Failover, From: allSites[:2], To: to, Databases: []string{"orders"},
 			Started: time.Unix(int64(i), 0), Steps: []StepRecord{{Step: StepPromote, Result: "ok"}},
 		})
 	}

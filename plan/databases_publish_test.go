@@ -12,7 +12,7 @@ import (
 // The owner of the step promote may have failed before it published the primary.
 func TestRedirectPublishesThePrimary(t *testing.T) {
 	for recorded, want := range map[policy.SiteID][]policy.SiteID{"remote": {"remote"}, "city-b": nil} {
-		follows := &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Primary: "city-a"}
+		follows := &policy.FollowStatus{Database: "orders", Primary: "city-a"}
 		var published []policy.SiteID
 		x := &execution{run: &Run{To: "remote", Databases: []string{"orders"}}, cluster: Cluster{
 			State: func(context.Context) (policy.Status, error) {
@@ -42,8 +42,8 @@ func TestRedirectPublishesThePrimary(t *testing.T) {
 
 func TestRunBlocksTheFollowersOfItsDatabase(t *testing.T) {
 	services := []policy.ServiceStatus{
-		{Follows: &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}}},
-		{Follows: &policy.FollowStatus{Follows: policy.Follows{Database: "stock"}}},
+		{Follows: &policy.FollowStatus{Database: "orders"}},
+		{Follows: &policy.FollowStatus{Database: "stock"}},
 	}
 	MarkBlocked(services, []Run{{ID: "orders-1", Databases: []string{"orders"}, Sequence: moveSequence, Step: StepSync, Blocked: time.Now()}})
 	if services[0].BlockedBy != "orders-1" || services[1].BlockedBy != "" {

@@ -148,7 +148,7 @@ func TestSecondRepairIsDeclined(t *testing.T) {
 // TestAdviceForReplicasRestoresNothing has the advice after the last failed rebuild.
 func TestAdviceForReplicasRestoresNothing(t *testing.T) {
 	for from, want := range map[policy.SiteID]string{"remote": "did not help", "city-a": `pharos failover p --reason "plan p"`} {
-		run := &Run{Request: Request{Plan: "p", Kind: Failover, At: time.Now()}, To: "remote"}
+		run := &Run{Plan: "p", Kind: Failover, At: time.Now(), To: "remote"}
 		r := databases{execution: &execution{plan: Plan{From: []policy.SiteID{from}, To: "remote"}, run: run}}
 		if got := r.replicationProblem(&member{Member: &replicaset.Member{Database: &Database{}}, rejoin: &replicaset.Rejoin{Err: replicaset.ErrWasted}}).String(); !strings.HasSuffix(got, want) {
 			t.Errorf("found %q, expected the end %q", got, want)

@@ -48,7 +48,7 @@ func TestDatasetLoss(t *testing.T) {
 		{noon, noon.Add(-time.Second), "all changes since 12:00:00. If the source accepted no writes after 11:59:59, that is none (RPO goal 5m: met)"},
 		{noon, noon.Add(10 * time.Second), "all changes since 12:00:00. If the source accepted no writes after 12:00:10, that is at most 10s (RPO goal 5m: met)"},
 	} {
-		s := replication.Status{Dataset: "photos", Goal: 5 * time.Minute, State: replication.State{CompleteTo: tt.complete}}
+		s := replication.Status{Dataset: "photos", Goal: 5 * time.Minute, CompleteTo: tt.complete}
 		if got := lossText(s.Loss(tt.failed, noon.Add(6*time.Minute))); got != "photos: "+tt.want {
 			t.Errorf("found    %s\nexpected photos: %s", got, tt.want)
 		}
@@ -58,10 +58,10 @@ func TestDatasetLoss(t *testing.T) {
 // TestMissedRPOOfDataset states the loss of an old copy, which must not stop a failover.
 func TestMissedRPOOfDataset(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: Failover}, From: w.plan.From, To: "remote"})
+		x := w.console().dryExecution(w.plan, &Run{Kind: Failover, From: w.plan.From, To: "remote"})
 		defer x.close()
 		x.cluster.Copies = func() []replication.Status {
-			return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-time.Hour)}}}
+			return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, CompleteTo: time.Now().Add(-time.Hour)}}
 		}
 		c := x.step(StepCheck).check(ctx)
 		stated := func(l policy.Loss) bool { return strings.Contains(lossText(l), "1h0m0s behind (RPO goal 1m: missed)") }
@@ -86,9 +86,9 @@ func TestAwaitedFiles(t *testing.T) {
 // TestFolderThatTheApplicationCannotUse stops a switchover, and is a warning in a failover.
 func TestFolderThatTheApplicationCannotUse(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		w.folders = appfolder.States{{Folder: appfolder.Folder{Dataset: "photos", Site: "remote"}, Owner: "pharos", Application: "www-data"}}
+		w.folders = appfolder.States{{Dataset: "photos", Site: "remote", Owner: "pharos", Application: "www-data"}}
 		for _, kind := range []Kind{Switchover, Failover} {
-			x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: kind}, From: w.plan.From, To: "remote"})
+			x := w.console().dryExecution(w.plan, &Run{Kind: kind, From: w.plan.From, To: "remote"})
 			c := x.step(StepCheck).check(ctx)
 			x.close()
 			found := lines(c.Obstacles)
@@ -138,7 +138,7 @@ func TestProtectNamesLostChanges(t *testing.T) {
 			run := w.execute(ctx, Request{Kind: Switchover})
 			x := w.console().dryExecution(w.plan, &run)
 			defer x.close()
-			state := replication.State{CompleteTo: time.Now(), Findings: objects.Findings{Conflicts: tt.conflicts}}
+			state := replication.State{CompleteTo: time.Now(), Conflicts: tt.conflicts}
 			x.cluster.Copies = func() []replication.Status {
 				return []replication.Status{{Dataset: "photos", Source: "remote", Target: "city-a", State: state}}
 			}
@@ -153,7 +153,7 @@ func TestProtectNamesLostChanges(t *testing.T) {
 // TestFailoverSoonAfterAMove names the files of both former sources that the target lacks.
 func TestFailoverSoonAfterAMove(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: Failover}, From: w.plan.From, To: "remote"})
+		x := w.console().dryExecution(w.plan, &Run{Kind: Failover, From: w.plan.From, To: "remote"})
 		defer x.close()
 		s := replication.Status{Dataset: "photos", Service: "shop", SourceSite: "city-a", Target: "remote"}
 		s.CompleteTo, s.Direction.Since = time.Now(), time.Now()

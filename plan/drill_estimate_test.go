@@ -3,14 +3,12 @@ package plan
 import (
 	"testing"
 	"time"
-
-	"github.com/scloudstack/pharos/replication"
 )
 
 func TestDrillsPredictRuns(t *testing.T) {
 	drill := &Run{ID: "p-1", Drill: &DrillRecord{Result: Done, Recovery: 9 * time.Minute, Data: []DrillData{{Dataset: "a", Took: time.Minute}, {Dataset: "b", Took: time.Hour}}}}
 	restoring := func(kind Kind, dataset string) *Run {
-		return &Run{Request: Request{Kind: kind}, Restores: []Restore{{Choice: replication.Choice{Dataset: dataset}}}}
+		return &Run{Kind: kind, Restores: []Restore{{Dataset: dataset}}}
 	}
 	if e := restoring(Failover, "a").estimate(drill); e == nil || e.Restore != time.Minute {
 		t.Errorf("found %v, expected the time of that dataset alone", e)

@@ -18,7 +18,7 @@ import (
 // TestDryRunDuringRun checks that a dry run shows the run which would reject the next one, and that the
 // regular check keeps no such obstacle.
 func TestDryRunDuringRun(t *testing.T) {
-	current := entry(t, policy.KindRun, Run{ID: "p-1", Request: Request{Plan: "p", Kind: Switchover}, From: allSites[:1], To: "remote", State: Running, Step: StepSync})
+	current := entry(t, policy.KindRun, Run{ID: "p-1", Plan: "p", Kind: Switchover, From: allSites[:1], To: "remote", State: Running, Step: StepSync})
 	preview := policy.Preview{Names: []policy.PreviewName{{Name: "www.shop.example.", Changed: true}}}
 	cluster := Cluster{
 		State:       func(context.Context) (policy.Status, error) { return policy.Status{HasQuorum: true}, nil },
@@ -158,7 +158,7 @@ func TestStrandedFilesRaiseAnAlarmSoon(t *testing.T) {
 }
 
 func TestOverrideThatHasTurnedFilesEndsBeforeARun(t *testing.T) {
-	r := &datasets{execution: &execution{run: &Run{Request: Request{Plan: "p", Kind: Switchover}}}}
+	r := &datasets{execution: &execution{run: &Run{Plan: "p", Kind: Switchover}}}
 	for override, want := range map[string]string{"": "pharos failover", "service/shop": "pharos override list"} {
 		status := policy.Status{Services: []policy.ServiceStatus{{Service: "shop", Names: []policy.NameStatus{{Override: override}}}}}
 		if got := r.remedyForReversed(status, replication.Dataset{Service: "shop"}); !strings.Contains(got, want) {

@@ -348,7 +348,7 @@ func (g GroupRun) Permits(action string) error {
 func (g GroupRun) alarm() (policy.AlarmStatus, bool) {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmRunWaiting, Severity: policy.Warning, Cause: "plan/run/" + g.ID, Shared: true, Since: g.Started,
-		Fault:   policy.Fault{Title: fmt.Sprintf("%s %s waits for a confirmation", g.Verb(), g.ID)},
+		Title:   fmt.Sprintf("%s %s waits for a confirmation", g.Verb(), g.ID),
 		Command: "pharos plan resume " + g.ID,
 	}
 	if r := g.LeastApproved(); r.MissingApprovals() > 0 {

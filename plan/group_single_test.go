@@ -10,8 +10,8 @@ import (
 func TestRunIsAGroupOfOne(t *testing.T) {
 	group := &Membership{Name: "city", ID: "city-1", Plans: []string{"shop"}}
 	runs := []Run{
-		{ID: "mail-1", Request: Request{Plan: "mail"}, State: Paused},
-		{ID: "shop-1", Request: Request{Plan: "shop"}, State: Running, Group: group},
+		{ID: "mail-1", Plan: "mail", State: Paused},
+		{ID: "shop-1", Plan: "shop", State: Running, Group: group},
 	}
 	for name, want := range map[string]string{"mail-1": "mail-1", "shop-1": "shop-1", "city-1": "", "city": ""} {
 		g, found := FindGroupRun(runs, name)

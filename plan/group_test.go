@@ -451,7 +451,7 @@ func TestTurnToRestore(t *testing.T) {
 	for _, name := range group.Plans {
 		runs = append(runs, Run{
 			ID: name + "-1", Request: request(Switchover, name), Group: group, To: "remote", State: Running,
-			Restores: []Restore{{Choice: replication.Choice{Dataset: name}}}, Steps: []StepRecord{{Step: StepCheck, Result: "ok"}},
+			Restores: []Restore{{Dataset: name}}, Steps: []StepRecord{{Step: StepCheck, Result: "ok"}},
 		})
 		places = append(places, restorer.Status{Dataset: name, Node: "r1", Site: "remote"})
 	}
@@ -503,7 +503,7 @@ func TestMachinesOfAGroupShareTheirHost(t *testing.T) {
 	var candidates []candidate
 	for _, name := range []string{"login", "shop"} {
 		places = append(places, restorer.Status{Dataset: name, Machine: name, Node: "r1", Site: "remote", Host: &machine.Host{Memory: 3e9}})
-		needs := Restore{Choice: replication.Choice{Dataset: name, Machine: &machine.Needs{Memory: 2e9}}, Guest: Guest{Name: name}}
+		needs := Restore{Dataset: name, Machine: &machine.Needs{Memory: 2e9}, Guest: Guest{Name: name}}
 		candidates = append(candidates, candidate{run: Run{To: "remote"}, expected: []Restore{needs}})
 	}
 	r := New(Config{}, Cluster{Places: func() []restorer.Status { return places }}, nil)
@@ -549,7 +549,7 @@ func TestSiteIsDeclaredLostDuringACheck(t *testing.T) {
 func TestEstimateIncludesTheQueue(t *testing.T) {
 	run, drill := Run{}, Run{Drill: &DrillRecord{}}
 	for _, name := range strings.Split("abcdefghi", "") {
-		run.Restores = append(run.Restores, Restore{Choice: replication.Choice{Dataset: name}})
+		run.Restores = append(run.Restores, Restore{Dataset: name})
 		drill.Drill.Data = append(drill.Drill.Data, DrillData{Dataset: name, Took: time.Minute})
 	}
 	if e := run.estimate(&drill); e.Restore != 3*time.Minute {

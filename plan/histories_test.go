@@ -77,8 +77,10 @@ var histories = []history{
 }
 
 func (h history) play(t *testing.T, without protection) *world {
-	n := jointNight{request: h.request, after: h.after}
-	n.schedule = schedule{seed: 1, engine: h.engine, pair: true, faults: slices.Clone(h.faults), without: without}
+	n := jointNight{
+		request: h.request, after: h.after,
+		schedule: schedule{seed: 1, engine: h.engine, pair: true, faults: slices.Clone(h.faults), without: without},
+	}
 	return simulate(t, n.schedule, nil, func(ctx context.Context, w *world) {
 		if n.has("revert") {
 			w.running.Go(w.expectFenceAfterRevert)

@@ -72,7 +72,7 @@ type jointNight struct {
 
 func randomJointNight(seed int) jointNight {
 	r := rand.New(rand.NewPCG(uint64(seed), 48))
-	n := jointNight{schedule: schedule{seed: seed, engine: database.Engines()[r.IntN(2)], pair: true}, after: time.Duration(r.Int64N(int64(4 * time.Second)))}
+	n := jointNight{seed: seed, engine: database.Engines()[r.IntN(2)], pair: true, after: time.Duration(r.Int64N(int64(4 * time.Second)))}
 	switch choice := r.IntN(20); {
 	case choice < 9:
 		n.request = within(Switchover, "city-b")

@@ -59,7 +59,7 @@ func TestTranscripts(t *testing.T) {
 // TestEndOfARestoreIsNoticedSoon also limits the number of checks, each of which asks the database servers.
 func TestEndOfARestoreIsNoticedSoon(t *testing.T) {
 	for _, step := range []Step{StepSync, StepPromote} {
-		m := newMachine(Run{Request: Request{Kind: Failover}, State: Running, Step: step, Restores: []Restore{{}}}, Plan{Timeout: time.Hour})
+		m := newMachine(Run{Kind: Failover, State: Running, Step: step, Restores: []Restore{{}}}, Plan{Timeout: time.Hour})
 		start, checks := time.Unix(1e9, 0), 0
 		for now := start; now.Sub(start) < 10*time.Minute; now, checks = m.next, checks+1 {
 			m.Checked(Condition{Text: "restoring"}, now)
@@ -95,7 +95,7 @@ func transcript(t *testing.T, script string) string {
 			}
 			now = now.Add(passed)
 		} else if word == "switchover" || word == "failover" {
-			run := Run{ID: "p-1", Owner: "edge-r1", Request: Request{Plan: "p", Kind: Kind(word)}, From: []policy.SiteID{"city-a"}, To: "remote", Sequence: moveSequence, State: Running, Step: StepCheck, Started: now}
+			run := Run{ID: "p-1", Owner: "edge-r1", Plan: "p", Kind: Kind(word), From: []policy.SiteID{"city-a"}, To: "remote", Sequence: moveSequence, State: Running, Step: StepCheck, Started: now}
 			m = newMachine(run, Plan{RollbackAfter: 5 * time.Minute, Timeout: 5 * time.Minute})
 		} else if !execute(m, word, text, now) {
 			t.Fatalf("unknown command %q", line)
@@ -118,7 +118,7 @@ func transcript(t *testing.T, script string) string {
 
 // statement returns a question whose only statement is about the instance of an object at city-b.
 func statement(name string) *Question {
-	return &Question{Statements: []Statement{{Instance: Instance{Object: name, Site: "city-b"}}}}
+	return &Question{Statements: []Statement{{Object: name, Site: "city-b"}}}
 }
 
 // execute carries out one command of a transcript. It reports false if the command is unknown.
@@ -166,7 +166,7 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 // TestRollbackLimitsFence limits the first change of a fence too, because its program can hang.
 func TestRollbackLimitsFence(t *testing.T) {
 	now := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
-	m := newMachine(Run{Request: Request{Kind: Switchover}, Sequence: moveSequence, State: Running, Step: StepFence}, Plan{RollbackAfter: time.Minute, Timeout: time.Minute})
+	m := newMachine(Run{Kind: Switchover, Sequence: moveSequence, State: Running, Step: StepFence}, Plan{RollbackAfter: time.Minute, Timeout: time.Minute})
 	m.Checked(Condition{Change: "stop the applications"}, now)
 	if task := m.Next(now); task.Do != Apply || !task.Until.Equal(now.Add(time.Minute)) {
 		t.Errorf("found %+v, expected a change that ends after one minute", task)

@@ -47,7 +47,7 @@ func withMachines(w *world) {
 			p := *w.vault.places[i]
 			p.Dataset, p.Machine = m.Name, m.Name
 			w.vault.places = append(w.vault.places, &p)
-			w.guests = append(w.guests, &simulatedGuest{Status: fencer.Status{Dataset: m.Name, Machine: m.Name, Node: p.Node, State: state}, place: &p})
+			w.guests = append(w.guests, &simulatedGuest{Dataset: m.Name, Machine: m.Name, Node: p.Node, State: state, place: &p})
 		}
 	}
 }
@@ -301,7 +301,7 @@ func TestUnreachableMachines(t *testing.T) {
 // TestConfirmationEndsWhenItsHypervisorAnswers has a host that was lost again after the confirmation.
 func TestConfirmationEndsWhenItsHypervisorAnswers(t *testing.T) {
 	confirmed := Statement{Instance: Instance{"web", "city-a"}, Fault: "edge-a is unreachable", Since: time.Unix(100, 0)}
-	x := &execution{run: &Run{Confirmed: []Confirmation{{Question: Question{Statements: []Statement{confirmed}}, At: time.Unix(110, 0)}}}}
+	x := &execution{run: &Run{Confirmed: []Confirmation{{Statements: []Statement{confirmed}, At: time.Unix(110, 0)}}}}
 	for since, asks := range map[int64]bool{100: false, 105: false, 120: true} {
 		now := confirmed
 		now.Since = time.Unix(since, 0)
@@ -353,7 +353,7 @@ func TestFenceOrders(t *testing.T) {
 	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	run := func(id string, to policy.SiteID, state State, do fencer.Action, replaces ...string) Run {
 		r := Run{ID: id, To: to, State: state, Blocked: noon, Replaces: replaces}
-		r.Restores = []Restore{{Choice: replication.Choice{Dataset: "web"}, Guest: Guest{Name: "web", Fence: do}}}
+		r.Restores = []Restore{{Dataset: "web", Guest: Guest{Name: "web", Fence: do}}}
 		if state == Done {
 			r.Promoting, r.Steps = noon, []StepRecord{{Step: StepPromote, Changed: true}}
 		}

@@ -13,7 +13,7 @@ func TestMarkRun(t *testing.T) {
 		return Run{State: state, Step: StepProtect, Steps: []StepRecord{{Step: StepPromote, Result: "ok", Ended: now.Add(-ago)}}}
 	}
 	failover := func(from policy.SiteID) Run {
-		return Run{Request: Request{Kind: Failover}, From: []policy.SiteID{from}, To: "a", State: Running, Step: StepSync}
+		return Run{Kind: Failover, From: []policy.SiteID{from}, To: "a", State: Running, Step: StepSync}
 	}
 	for name, tc := range map[string]struct {
 		run                    Run

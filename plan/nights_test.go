@@ -174,7 +174,7 @@ func TestRecordsAtTheHighestRank(t *testing.T) {
 	var texts []string
 	w := simulate(t, schedule{engine: database.PostgreSQL}, nil, func(ctx context.Context, w *world) {
 		c, rank := w.console().cluster, policy.MaxRank(time.Now())
-		forged := Run{ID: "forged", Request: Request{Plan: "p", Kind: Switchover}, State: Running, From: allSites[:2], To: "remote"}
+		forged := Run{ID: "forged", Plan: "p", Kind: Switchover, State: Running, From: allSites[:2], To: "remote"}
 		if err := errors.Join(
 			storeRecord(ctx, c, policy.KindPrimary, "orders", "invalid", rank, "eve", "", true),
 			storeRecord(ctx, c, policy.KindRun, forged.ID, forged, rank, "eve", "", true),

@@ -40,8 +40,8 @@ func TestOptions(t *testing.T) {
 
 func TestReplaces(t *testing.T) {
 	cfg := Config{Plans: []Plan{{Name: "p", Services: []policy.ServiceID{"shop"}}, {Name: "db", Databases: []Database{{Name: "orders"}}}}}
-	there := Run{Request: Request{Plan: "p", Kind: Switchover}, From: []policy.SiteID{"city-a"}, To: "remote"}
-	back := Run{Request: Request{Plan: "p", Kind: Failback}, From: []policy.SiteID{"remote"}, To: "city-a"}
+	there := Run{Plan: "p", Kind: Switchover, From: []policy.SiteID{"city-a"}, To: "remote"}
+	back := Run{Plan: "p", Kind: Failback, From: []policy.SiteID{"remote"}, To: "city-a"}
 	backDB := back
 	backDB.Plan = "db"
 	lost := there

@@ -19,7 +19,7 @@ import (
 func inRescue(t *testing.T, test func(context.Context, *world, *execution)) {
 	t.Helper()
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		run := &Run{Request: Request{Plan: "p", Kind: Failover, DataLoss: true}, From: w.plan.From, To: "remote"}
+		run := &Run{Plan: "p", Kind: Failover, DataLoss: true, From: w.plan.From, To: "remote"}
 		for _, s := range moveSequence {
 			run.Steps = append(run.Steps, StepRecord{Step: s, Started: time.Now().Add(-redirectTimeout)})
 		}
@@ -124,7 +124,7 @@ func TestRescueWithOverride(t *testing.T) {
 	}}}
 	r := New(Config{}, Cluster{State: func(context.Context) (policy.Status, error) { return status, nil }}, nil)
 	for kind, want := range map[Kind]bool{Failover: true, Switchover: false} {
-		x := r.dryExecution(Plan{Services: []policy.ServiceID{"shop"}}, &Run{Request: Request{Kind: kind}, To: "remote"})
+		x := r.dryExecution(Plan{Services: []policy.ServiceID{"shop"}}, &Run{Kind: kind, To: "remote"})
 		if c := x.step(StepRedirect).check(t.Context()); c.Met != want || c.Partial != want {
 			t.Errorf("%s: found %+v", kind, c)
 		}
@@ -139,7 +139,7 @@ func TestRescueWithoutNodeAtTheTarget(t *testing.T) {
 		want   policy.NodeID
 	}{{Failover, true, "edge-a"}, {Failover, false, ""}, {Switchover, true, ""}} {
 		status := policy.Status{HasQuorum: tt.quorum, Sites: []policy.SiteStatus{{Site: "remote", Voting: true}}}
-		if got, err := cfg.firstOwner(status, &Run{Request: Request{Kind: tt.kind}, To: "remote"}); got != tt.want || (err == nil) != (got != "") {
+		if got, err := cfg.firstOwner(status, &Run{Kind: tt.kind, To: "remote"}); got != tt.want || (err == nil) != (got != "") {
 			t.Errorf("%+v: found %q, %v", tt, got, err)
 		}
 	}

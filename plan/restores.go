@@ -151,7 +151,7 @@ func (r *restores) reached(ctx context.Context, phases ...restorer.Phase) (Condi
 		case task == nil:
 			reasons = append(reasons, words.Plainf("%s: node %s has not begun the restore", s.Dataset, place.Node))
 		default:
-			progressed = r.progress.advanced(taskID{storedAt: storedAt{dataset: s.Dataset}}, task.DoneBytes+task.Steps, task.Failures > 1) || progressed
+			progressed = r.progress.advanced(taskID{dataset: s.Dataset}, task.DoneBytes+task.Steps, task.Failures > 1) || progressed
 			queued, working = queued || task.Queued, working || !task.Queued && task.Phase == restorer.Preparing
 			all[i] = s.with(*task)
 			if !slices.Contains(phases, task.Phase) {

@@ -31,7 +31,7 @@ func (r *Runner) chooseRestores(ctx context.Context, p *Plan, run *Run, status p
 		return err
 	}
 	for _, d := range p.Restorable {
-		s, restored := Restore{Choice: replication.Choice{Dataset: d.Name}}, run.earlier()
+		s, restored := Restore{Dataset: d.Name}, run.earlier()
 		if db := d.Points.Database; db != nil {
 			i := slices.IndexFunc(targets.list, func(m *member) bool { return m.Database.Name == db.Name })
 			_, placed := d.PlaceAt(string(run.To))

@@ -72,7 +72,7 @@ func (r *restores) orderedPoints(ctx context.Context) (Condition, map[storedAt]b
 		for _, t := range d.Targets {
 			at := storedAt{d.Name, t.Name}
 			if order, ordered := r.last.orders[at]; ordered {
-				job := r.stored(Restore{Choice: replication.Choice{Dataset: d.Name, Store: t.Name}})
+				job := r.stored(Restore{Dataset: d.Name, Store: t.Name})
 				c := r.progress.ofCopy(r.pointMade(ctx, d.Name, t.Name, order), job, order)
 				c.progressed = c.progressed || best.progressed
 				made[at] = c.Met

@@ -111,9 +111,11 @@ func TestServiceLeavesTheRestoredFiles(t *testing.T) {
 }
 
 func TestAbortNamesNoSiteThatTheServiceHasLeft(t *testing.T) {
-	run := Run{To: "city-a", State: Running, Step: StepProtect}
-	run.Services = []policy.ServiceID{"shop"}
-	run.Elsewhere = map[policy.ServiceID][]policy.SiteID{"shop": {"city-b"}}
+	run := Run{
+		To: "city-a", State: Running, Step: StepProtect,
+		Services:  []policy.ServiceID{"shop"},
+		Elsewhere: map[policy.ServiceID][]policy.SiteID{"shop": {"city-b"}},
+	}
 	if text := run.AbortCaution()[0]; strings.Contains(text, "moved shop") {
 		t.Errorf("found %q", text)
 	}
@@ -122,7 +124,7 @@ func TestAbortNamesNoSiteThatTheServiceHasLeft(t *testing.T) {
 func TestLossIncludesTheLagOfACopy(t *testing.T) {
 	copied := time.Date(2020, 12, 17, 9, 0, 0, 0, time.UTC)
 	r := restores{execution: &execution{run: &Run{}, cluster: Cluster{Copies: func() []replication.Status { return nil }}}}
-	files := Restore{Choice: replication.Choice{Dataset: "uploads", Until: copied.Add(time.Hour), CopiedTo: copied}}
+	files := Restore{Dataset: "uploads", Until: copied.Add(time.Hour), CopiedTo: copied}
 	if found := r.loss(files, time.Time{}); !found.Since.Equal(copied) {
 		t.Errorf("found %+v, expected a loss since %s", found, copied)
 	}
@@ -415,7 +417,7 @@ func TestRestoreInPlaceBesideOtherRuns(t *testing.T) {
 	}
 	cfg := Config{Plans: []Plan{planOf("orders")}, Implied: []Implied{{Plan: planOf("orders")}, {Plan: planOf("stock")}}}
 	restore := func(name string, step Step) Run {
-		return Run{Request: Request{Plan: "restore-" + name, Dataset: name, Site: "a", Kind: Failover}, From: []policy.SiteID{"a"}, To: "a", State: Running, Step: step, Databases: []string{name}}
+		return Run{Plan: "restore-" + name, Dataset: name, Site: "a", Kind: Failover, From: []policy.SiteID{"a"}, To: "a", State: Running, Step: step, Databases: []string{name}}
 	}
 	moved := restore("stock", StepProtect)
 	moved.Moved = time.Now()
@@ -423,7 +425,7 @@ func TestRestoreInPlaceBesideOtherRuns(t *testing.T) {
 		other           Run
 		refused, ending bool
 	}{
-		"a switchover":                {Run{Request: Request{Plan: "p", Kind: Switchover}, State: Running, Step: StepSync}, true, true},
+		"a switchover":                {Run{Plan: "p", Kind: Switchover, State: Running, Step: StepSync}, true, true},
 		"a restore of other data":     {restore("stock", StepSync), true, true},
 		"the same, making its copies": {moved, false, false},
 		"a restore of the same data":  {restore("orders", StepSync), false, true},
@@ -437,7 +439,7 @@ func TestRestoreInPlaceBesideOtherRuns(t *testing.T) {
 
 func TestCommandsKeepTheTime(t *testing.T) {
 	at := time.Date(2026, 12, 17, 10, 55, 0, 5e8, time.FixedZone("CET", 3600))
-	run := Run{Request: Request{Plan: "repair", Kind: Failover, Reason: "INC-12", At: at}, From: []policy.SiteID{"a"}, To: "a", Started: at.Add(time.Hour)}
+	run := Run{Plan: "repair", Kind: Failover, Reason: "INC-12", At: at, From: []policy.SiteID{"a"}, To: "a", Started: at.Add(time.Hour)}
 	want := []string{`pharos restore --plan repair --at "2026-12-17 09:55:00.5" --reason "INC-12"`, `pharos restore --plan repair --at "2026-12-17 10:55:00" --reason "return"`}
 	if diff := cmp.Diff(want, []string{run.withoutSource(), run.back()}); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -446,7 +448,7 @@ func TestCommandsKeepTheTime(t *testing.T) {
 
 func TestReturnFromARestoreKeepsTheWritesBeforeItsFence(t *testing.T) {
 	started := time.Date(2026, 12, 17, 10, 55, 0, 0, time.UTC)
-	run := Run{Request: Request{Plan: "repair", Kind: Failover, At: started.Add(-time.Hour)}, From: []policy.SiteID{"a"}, To: "a", Started: started}
+	run := Run{Plan: "repair", Kind: Failover, At: started.Add(-time.Hour), From: []policy.SiteID{"a"}, To: "a", Started: started}
 	run.Steps = []StepRecord{{Step: StepFence, Result: "ok", Ended: started.Add(4300 * time.Millisecond)}}
 	if found, want := run.back(), `--at "2026-12-17 10:55:05"`; !strings.Contains(found, want) {
 		t.Errorf("found %s, expected %s", found, want)

@@ -17,7 +17,7 @@ func TestOutage(t *testing.T) {
 		endpoint("city-a", failed.Add(-time.Minute), -50*time.Second), endpoint("city-b", failed, 6*time.Second), // the last one
 		{Sites: []policy.SiteID{"remote"}, Targets: []policy.TargetStatus{{Own: policy.Up}}},
 	}}}}
-	r := Run{Request: Request{Kind: Failover}, Started: failed.Add(5 * time.Minute), Moved: failed.Add(12 * time.Minute), Outage: Outage{TTL: 2 * time.Second}}
+	r := Run{Kind: Failover, Started: failed.Add(5 * time.Minute), Moved: failed.Add(12 * time.Minute), Outage: Outage{TTL: 2 * time.Second}}
 	r.Outage.Failed, r.Outage.Detected = failedSince(status, []policy.ServiceID{"shop"}, []policy.SiteID{"city-a", "city-b"})
 	r.Confirmed = []Confirmation{{At: failed.Add(10 * time.Minute)}}
 	if got, want := r.Duration().String()+r.OutageParts(), "12m2s: 6s to detect, 9m54s to decide, 2m0s to execute, 2s of DNS TTL"; got != want {

@@ -45,7 +45,7 @@ func TestDeclineDuringCheck(t *testing.T) {
 			return policy.Status{}, ctx.Err()
 		},
 	}, nil)
-	m := newMachine(Run{ID: "p-1", Request: Request{Kind: Failover}, State: Running, Step: StepCheck, Question: q}, Plan{})
+	m := newMachine(Run{ID: "p-1", Kind: Failover, State: Running, Step: StepCheck, Question: q}, Plan{})
 	r.execute(t.Context(), m, r.dryExecution(Plan{}, &m.Run), Task{Do: Check, Step: StepCheck})
 	if m.Question == nil {
 		t.Errorf("the question was lost: %+v", m.Run)

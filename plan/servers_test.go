@@ -10,7 +10,6 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/policy"
 	"github.com/scloudstack/pharos/replication"
-	"github.com/scloudstack/pharos/replication/meter"
 )
 
 // write sends a transaction of a client to each server that accepts it.
@@ -94,7 +93,7 @@ type files struct {
 }
 
 func storeAt(id policy.SiteID) replication.Location {
-	return replication.Location{Name: string(id), Settings: replication.Settings{Site: string(id)}}
+	return replication.Location{Name: string(id), Site: string(id)}
 }
 
 func (w *world) copies() []replication.Status {
@@ -102,7 +101,7 @@ func (w *world) copies() []replication.Status {
 	defer w.mu.Unlock()
 	var list []replication.Status
 	for _, id := range allSites {
-		s := replication.Status{Dataset: "photos", Target: string(id), Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-time.Second)}}
+		s := replication.Status{Dataset: "photos", Target: string(id), Goal: time.Minute, CompleteTo: time.Now().Add(-time.Second)}
 		for _, end := range []*site{w.sites[id], w.sites[w.files.source]} {
 			if !end.off.IsZero() {
 				s.Condition, s.Reason, s.CompleteTo = replication.Failing, "no answer", end.off.Add(-time.Second)
@@ -116,7 +115,7 @@ func (w *world) copies() []replication.Status {
 		}
 	}
 	if w.vault != nil && !past(w.vault.slowUntil) {
-		list = append(list, replication.Status{Dataset: "uploads", Target: "vault", State: replication.State{Amount: meter.Amount{DoneBytes: int64(time.Since(w.began))}}})
+		list = append(list, replication.Status{Dataset: "uploads", Target: "vault", DoneBytes: int64(time.Since(w.began))})
 	}
 	return list
 }

@@ -38,7 +38,7 @@ func TestRevertWithoutSource(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			source := lag.Member{Site: "city-a", Reason: lag.Reason(database.Unreachable), Since: tt.lost}
 			cluster.Lag = func() []lag.Status { return []lag.Status{{Database: "orders", Members: []lag.Member{source}}} }
-			run := &Run{Request: Request{Kind: tt.kind}, To: "remote", Term: 2, Started: started, Blocked: tt.blocked}
+			run := &Run{Kind: tt.kind, To: "remote", Term: 2, Started: started, Blocked: tt.blocked}
 			x := New(Config{}, cluster, nil).dryExecution(plan, run)
 			defer x.close()
 			if c := x.step(StepFence).revert(t.Context()); c.Met != tt.ends {
@@ -64,7 +64,7 @@ func TestFenceHookOfLostSource(t *testing.T) {
 		{"exec sleep 600", "did not end within 100ms", 100 * time.Millisecond, Failover, true},
 		{"exit 7", "exit status 7", time.Minute, Switchover, false},
 	} {
-		run := &Run{Request: Request{Kind: tt.kind}, From: []policy.SiteID{"city-a"}, To: "remote"}
+		run := &Run{Kind: tt.kind, From: []policy.SiteID{"city-a"}, To: "remote"}
 		x := r.dryExecution(Plan{Fence: Hook{Exec: []string{"/bin/sh", "-c", tt.script}, Timeout: tt.timeout}}, run)
 		err := x.step(StepFence).apply(t.Context())
 		c := x.step(StepFence).check(t.Context())
@@ -81,8 +81,8 @@ func TestFenceHookOfLostSource(t *testing.T) {
 // TestReopenOnlyOnePrimary checks that a rollback neither opens a second primary nor guesses.
 func TestReopenOnlyOnePrimary(t *testing.T) {
 	plan := Plan{Databases: []Database{{Name: "orders", Members: []Member{{Site: "city-a"}, {Site: "city-b"}, {Site: "remote"}}}}}
-	open := database.Condition{State: database.State{Role: database.Primary}, Writable: true, Open: true}
-	fenced, replica := database.Condition{State: open.State}, database.Condition{State: database.State{Role: database.Replica}}
+	open := database.Condition{Role: database.Primary, Writable: true, Open: true}
+	fenced, replica := database.Condition{State: open.State}, database.Condition{Role: database.Replica}
 	for _, tt := range []struct {
 		a, b database.Condition
 		want string

@@ -162,7 +162,7 @@ func TestCheckSeesLaterFailures(t *testing.T) {
 	} {
 		simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
 			for _, kind := range []Kind{Switchover, Failover} {
-				x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: kind}, From: w.plan.From, To: "remote"})
+				x := w.console().dryExecution(w.plan, &Run{Kind: kind, From: w.plan.From, To: "remote"})
 				cause(w, x)
 				found := strings.Join(lines(x.step(StepCheck).check(ctx).Obstacles), "\n")
 				if strings.Contains(found, want) != (kind == Switchover) {
@@ -177,10 +177,10 @@ func TestCheckSeesLaterFailures(t *testing.T) {
 // TestLateCopyIsNoObstacle leaves a copy that misses its RPO to the step prepare.
 func TestLateCopyIsNoObstacle(t *testing.T) {
 	simulate(t, schedule{engine: database.MariaDB}, nil, func(ctx context.Context, w *world) {
-		x := w.console().dryExecution(w.plan, &Run{Request: Request{Kind: Switchover}, From: w.plan.From, To: "remote"})
+		x := w.console().dryExecution(w.plan, &Run{Kind: Switchover, From: w.plan.From, To: "remote"})
 		defer x.close()
 		x.cluster.Copies = func() []replication.Status {
-			return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, State: replication.State{CompleteTo: time.Now().Add(-time.Hour)}}}
+			return []replication.Status{{Dataset: "photos", Target: "remote", Goal: time.Minute, CompleteTo: time.Now().Add(-time.Hour)}}
 		}
 		if c := x.step(StepCheck).check(ctx); !c.Met || !strings.Contains(c.Text, "(RPO goal 1m): the run copies them before it blocks writes") {
 			t.Errorf("found %+v, expected only a warning", c)

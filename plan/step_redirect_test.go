@@ -40,7 +40,7 @@ func TestOverrideIsAnObstacle(t *testing.T) {
 		Failover:  func(context.Context, Redirection) (policy.Preview, error) { return policy.Preview{}, nil },
 		Balancers: func(policy.ServiceID, policy.SiteID) []netip.AddrPort { return nil },
 	}, nil)
-	got := lines(r.ready(t.Context(), Plan{Services: []policy.ServiceID{"shop"}}, Run{Request: Request{Kind: Switchover}, To: "remote"}).Obstacles)
+	got := lines(r.ready(t.Context(), Plan{Services: []policy.ServiceID{"shop"}}, Run{Kind: Switchover, To: "remote"}).Obstacles)
 	if want := "an override answers www.shop.example. with 192.0.2.1 (city-a), also after the run: see pharos override list"; !slices.Equal(got, []string{want}) {
 		t.Errorf("found %q, expected %q", got, want)
 	}
@@ -160,7 +160,7 @@ func TestOverrideToTheTargetIsNoRedirect(t *testing.T) {
 	status.Services[0].ActiveMetro, status.Services[0].Names[0].Override = "far", "service/shop"
 	for _, kind := range []Kind{Failback, Failover} {
 		var ordered Redirection
-		x := execution{plan: Plan{Services: []policy.ServiceID{"shop"}}, run: &Run{Request: Request{Kind: kind}, To: "city-a"}, cluster: Cluster{
+		x := execution{plan: Plan{Services: []policy.ServiceID{"shop"}}, run: &Run{Kind: kind, To: "city-a"}, cluster: Cluster{
 			State: func(context.Context) (policy.Status, error) { return status, nil },
 			Failover: func(_ context.Context, r Redirection) (policy.Preview, error) {
 				ordered = r

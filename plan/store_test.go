@@ -22,7 +22,7 @@ func TestPromoting(t *testing.T) {
 
 func TestEarlierRun(t *testing.T) {
 	plans := []Plan{{Name: "all", Services: []policy.ServiceID{"shop", "pay"}}, {Name: "shop", Services: []policy.ServiceID{"shop"}}, {Name: "mail", Services: []policy.ServiceID{"mail"}}}
-	run := func(id string, s State) Run { return Run{ID: id + "-1", Request: Request{Plan: id}, State: s} }
+	run := func(id string, s State) Run { return Run{ID: id + "-1", Plan: id, State: s} }
 	for _, tc := range []struct {
 		name   string
 		others []Run // before and after the run of plan shop

@@ -89,7 +89,7 @@ func TestAbortDuringTakeover(t *testing.T) {
 
 // A takeover repeats the steps. An abort that was to end only the copies must not move the services back.
 func TestAbortOfCopiesIsNoRollback(t *testing.T) {
-	m := newMachine(Run{Request: Request{Kind: Failover}, Sequence: moveSequence, State: Running, Step: StepProtect}, Plan{})
+	m := newMachine(Run{Kind: Failover, Sequence: moveSequence, State: Running, Step: StepProtect}, Plan{})
 	m.TakeOver("edge-r2")
 	m.Obey(Command{Action: "abort", Step: StepProtect}, policy.Stamp{}, time.Time{})
 	if m.State != Running {

@@ -189,7 +189,7 @@ func (w *world) violate(format string, args ...any) {
 func (w *world) boot(ctx context.Context, n *node) {
 	p := &process{node: n, w: w}
 	p.client = p.newClient()
-	members := replicaset.Cluster{Host: replicaset.Host{Connect: p.connect, Watch: p.connect, Exec: p.exec}, Entries: p.readEntries, Store: p.store, RunActivity: p.runActivity, Get: p.Get, Commit: p.Commit}
+	members := replicaset.Cluster{Connect: p.connect, Watch: p.connect, Exec: p.exec, Entries: p.readEntries, Store: p.store, RunActivity: p.runActivity, Get: p.Get, Commit: p.Commit}
 	p.guard = &replicaset.Guard{Cluster: members, State: p.state, Log: slog.New(slog.DiscardHandler), Databases: func() []Database { return p.runner.config().Databases() }}
 	p.runner = New(Config{Node: n.Name, Nodes: allNodes, Plans: []Plan{w.plan}, Pairs: w.voters.pairs}, Cluster{
 		Entries: p.readEntries, Store: p.store, State: p.state, Balancers: p.balancers, CheckHealth: p.checkHealth, Failover: p.redirect,

@@ -100,7 +100,7 @@ func CertificateAlarms(file string, chain [][]byte, next string, now time.Time) 
 	}
 	return []AlarmStatus{{
 		Code: AlarmTokenExpiring, Severity: Warning, Cause: "certificate/" + file, Since: e.Since, Stage: int(e.Stage - Expiring),
-		Fault:  Fault{Title: fmt.Sprintf("the certificate %q in %s %s", e.Name, file, e.End())},
+		Title:  fmt.Sprintf("the certificate %q in %s %s", e.Name, file, e.End()),
 		Remedy: "renew it, and " + next,
 	}}
 }

@@ -16,10 +16,8 @@ func (p *Prober) Alarms() []policy.AlarmStatus {
 	if errs, since := p.StaleFiles(); len(errs) > 0 {
 		list = append(list, policy.AlarmStatus{
 			Code: policy.AlarmCheckFilesStale, Severity: policy.Warning, Cause: "check-files", Since: since,
-			Fault: policy.Fault{
-				Title: "health checks use old certificates, and can't run after a restart",
-				Error: strings.Join(errs[:min(len(errs), maxNamed)], "; "),
-			},
+			Title:  "health checks use old certificates, and can't run after a restart",
+			Error:  strings.Join(errs[:min(len(errs), maxNamed)], "; "),
 			Remedy: "make these files valid, and readable for the user of the service (no reload needed)",
 		})
 	}
@@ -36,7 +34,7 @@ func blindAlarms(list []Blindness, all bool) []policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes",
-		Fault: policy.Fault{Title: "this host can't run some of its health checks"},
+		Title: "this host can't run some of its health checks",
 	}
 	if all {
 		a.Title = "this host can't run any of its health checks"

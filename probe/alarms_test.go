@@ -25,21 +25,17 @@ func TestBlindAlarms(t *testing.T) {
 		{"none", nil, false, nil},
 		{"one", []Blindness{icmp("192.0.2.1", at)}, false, []policy.AlarmStatus{{
 			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at,
-			Fault: policy.Fault{
-				Title:  "this host can't run some of its health checks",
-				Effect: "the state of their targets is frozen",
-				Detail: "icmp 192.0.2.1: socket: permission denied",
-			},
+			Title:  "this host can't run some of its health checks",
+			Effect: "the state of their targets is frozen",
+			Detail: "icmp 192.0.2.1: socket: permission denied",
 			Remedy: "give the service CAP_NET_RAW",
 		}}},
 		{"all", []Blindness{icmp("192.0.2.1", at), icmp("192.0.2.2", at.Add(time.Second)), icmp("192.0.2.3", at), tcp}, true, []policy.AlarmStatus{{
 			Code: policy.AlarmChecksNotRunning, Severity: policy.Warning, Cause: "probes", Since: at.Add(time.Second),
-			Fault: policy.Fault{
-				Title:  "this host can't run any of its health checks",
-				Effect: "the state of their targets is frozen",
-				Detail: "icmp 192.0.2.1: socket: permission denied; " +
-					"icmp 192.0.2.2: socket: permission denied; icmp 192.0.2.3: socket: permission denied; and 1 more",
-			},
+			Title:  "this host can't run any of its health checks",
+			Effect: "the state of their targets is frozen",
+			Detail: "icmp 192.0.2.1: socket: permission denied; " +
+				"icmp 192.0.2.2: socket: permission denied; icmp 192.0.2.3: socket: permission denied; and 1 more",
 			Remedy: "give the service CAP_NET_RAW; raise the limit",
 		}}},
 	} {

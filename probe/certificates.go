@@ -144,10 +144,8 @@ func ServedAlarms(list []Served, now time.Time) (alarms []policy.AlarmStatus) {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "certificate/" + s.Address, Shared: true, Since: worst.Since, Stage: int(worst.Stage - policy.Expiring),
-			Fault: policy.Fault{
-				Title:  fmt.Sprintf("a certificate of %s at %s expires soon", s.Address, s.Site),
-				Reason: fmt.Sprintf("%.80q %s", worst.Name, worst.End()),
-			},
+			Title:  fmt.Sprintf("a certificate of %s at %s expires soon", s.Address, s.Site),
+			Reason: fmt.Sprintf("%.80q %s", worst.Name, worst.End()),
 			Remedy: "renew it, and reload the server at that address",
 		}
 		if worst.Stage >= policy.ExpiringSoon {
@@ -171,10 +169,8 @@ func (s Served) rejectionAlarm() policy.AlarmStatus {
 	first := slices.MinFunc(s.Rejections, func(a, b Rejection) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name)) })
 	return policy.AlarmStatus{
 		Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "certificate/" + s.Address + "/second", Shared: true, Since: first.Since,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("the second certificate of %s at %s is invalid, so some clients can fail", s.Address, s.Site),
-			Reason: fmt.Sprintf("%.80q: %.200s", first.Name, first.Reason),
-		},
+		Title:  fmt.Sprintf("the second certificate of %s at %s is invalid, so some clients can fail", s.Address, s.Site),
+		Reason: fmt.Sprintf("%.80q: %.200s", first.Name, first.Reason),
 		Remedy: "repair its chain at that address, or add its issuer to the ca_file of the check",
 	}
 }

@@ -101,11 +101,9 @@ func FlappingAlarms(list []Flapping) (alarms []policy.AlarmStatus) {
 		alarms = append(alarms, policy.AlarmStatus{
 			Code: policy.AlarmChecksFlapping, Severity: policy.Warning, Cause: "flapping/" + string(site),
 			Shared: true, Since: targets[0].Since, DependsOn: []policy.SiteID{site},
-			Fault: policy.Fault{
-				Title:  fmt.Sprintf("some requests to %s at %s fail or are slow", words.Some(addresses), site),
-				Reason: targets[0].Reason,
-				Effect: "only failures in a row cause a failover",
-			},
+			Title:  fmt.Sprintf("some requests to %s at %s fail or are slow", words.Some(addresses), site),
+			Reason: targets[0].Reason,
+			Effect: "only failures in a row cause a failover",
 			Remedy: "look for a failed server behind that address, an overload or packet loss, and drain the endpoint if clients are affected. " +
 				"If slow responses are normal there, raise the timeout of the check",
 		})

@@ -59,7 +59,7 @@ func TestRedirectsToNamesOfPharos(t *testing.T) {
 func TestMissingNamesOfAZone(t *testing.T) {
 	files := map[string]policy.PlainName{"old.shop.example.": {Alias: "www.shop.example."}, "any.lost.example.": {Unserved: true}}
 	names := locator{
-		Names: Names{Zones: []string{"shop.example.", "lost.example."}, Steered: []string{"www.shop.example."}},
+		Zones: []string{"shop.example.", "lost.example."}, Steered: []string{"www.shop.example."},
 		plain: func(name string) policy.PlainName { return files[name] },
 	}
 	for name, want := range map[string]bool{

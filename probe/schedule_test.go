@@ -254,7 +254,7 @@ func TestScheduleBatches(t *testing.T) {
 		starts, delays := map[time.Duration]bool{}, newChance(1)
 		for i := range 60 {
 			first := time.Duration(i) * pace
-			next := target{Target: Target{Check: check, Interval: time.Second, Jitter: jitter}, first: true, grid: first}
+			next := target{Check: check, Interval: time.Second, Jitter: jitter, first: true, grid: first}
 			next.advance(first, 60, delays)
 			if gap := next.next - first; gap < time.Second/2 || gap > time.Second+jitter {
 				t.Errorf("%v between the first two checks", gap)

@@ -110,7 +110,7 @@ func newAgedDeployment(t *testing.T, seed int) *agedDeployment {
 	dataset := func(name string, db *Database) Dataset {
 		return Dataset{
 			Name: name, Source: Location{Settings: Settings{Dir: dir + "/" + name}}, Incremental: nightly, Full: Every(7 * oneDay), MaxChange: 1,
-			Targets: []Location{{Name: "vault", Settings: Settings{S3: bucket}, Prefix: name + "/"}},
+			Targets: []Location{{Name: "vault", S3: bucket, Prefix: name + "/"}},
 			Points:  &Points{Database: db, KeyFile: dir + "/key", Retention: agedRetention}, trust: Config{}.readOnly(),
 		}
 	}
@@ -120,7 +120,7 @@ func newAgedDeployment(t *testing.T, seed int) *agedDeployment {
 	}
 	files, web := dataset("files", nil), dataset("web", nil)
 	d.start(files, agedFiles{pointMethod{Dataset: files}, newChanging(seed, 50*agedFileSize)})
-	d.start(web, &agedMachine{pointMethod: pointMethod{Dataset: web}, changing: newChanging(seed, 1_000_000)})
+	d.start(web, &agedMachine{Dataset: web, changing: newChanging(seed, 1_000_000)})
 	d.start(withLog("postgresql", database.PostgreSQL, math.MaxInt32))
 	d.start(withLog("mariadb", database.MariaDB, 80))
 	return d

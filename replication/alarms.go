@@ -55,10 +55,8 @@ func Alarms(cfg Config, all, own []Status, now time.Time) []policy.AlarmStatus {
 func (s Status) conflictAlarm() policy.AlarmStatus {
 	return policy.AlarmStatus{
 		Code: policy.AlarmCopyConflicts, Severity: policy.Warning, Shared: true, Stage: 1, Cause: "replication-conflicts/" + s.Dataset,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
-			Effect: "the site that serves has won, and the other versions are kept",
-		},
+		Title:   fmt.Sprintf("files of %s were changed at two sites", s.Dataset),
+		Effect:  "the site that serves has won, and the other versions are kept",
 		Command: "pharos replication status " + s.Dataset,
 	}
 }
@@ -70,10 +68,8 @@ func (s Status) tablesAlarm() policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmCopyUnverified, Stage: 1,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("the base backup of %s in %s may not be exact", s.Dataset, s.Target),
-			Reason: s.TablesAtRisk,
-		},
+		Title:   fmt.Sprintf("the base backup of %s in %s may not be exact", s.Dataset, s.Target),
+		Reason:  s.TablesAtRisk,
 		Remedy:  "Let the node use mariadb-backup for MyISAM and Aria, or accept the tables in datasets." + s.Dataset + ".inexact_tables. Then make a base backup",
 		Command: "pharos replication run " + s.Dataset,
 	}
@@ -88,11 +84,9 @@ func (s Status) credentialsAlarm(now time.Time) policy.AlarmStatus {
 		if c.Error != "" && c.Expires.After(now) {
 			return policy.AlarmStatus{
 				Code: policy.AlarmCredentials, Stage: 1,
-				Fault: policy.Fault{
-					Title:  fmt.Sprintf("node %s can't renew its credentials for %s", s.Usage.Node, s.Dataset),
-					Error:  c.Error,
-					Effect: fmt.Sprintf("those for the bucket %s expire at %s UTC", c.Bucket, utcSecond(c.Expires)),
-				},
+				Title:  fmt.Sprintf("node %s can't renew its credentials for %s", s.Usage.Node, s.Dataset),
+				Error:  c.Error,
+				Effect: fmt.Sprintf("those for the bucket %s expire at %s UTC", c.Bucket, utcSecond(c.Expires)),
 			}
 		}
 	}
@@ -246,10 +240,8 @@ func (s Status) foreignAlarm() policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmForeignWrites, Stage: 1,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("another program wrote to the copy of %s in %s", s.Dataset, s.Target),
-			Reason: fmt.Sprintf("objects kept: %d", s.Foreign.Count),
-		},
+		Title:   fmt.Sprintf("another program wrote to the copy of %s in %s", s.Dataset, s.Target),
+		Reason:  fmt.Sprintf("objects kept: %d", s.Foreign.Count),
 		Remedy:  "if the application uses that store now, make it the source",
 		Command: s.ReverseCommand(),
 	}
@@ -267,11 +259,9 @@ func (s Status) closedAlarm() policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmForeignWrites, Stage: 1,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("files of %s that chmod has closed in %s are still open in %s", s.Dataset, s.Target, s.Source),
-			Reason: fmt.Sprintf("files and folders: %d", s.Closed.Count),
-			Effect: "users keep their access to them there",
-		},
+		Title:  fmt.Sprintf("files of %s that chmod has closed in %s are still open in %s", s.Dataset, s.Target, s.Source),
+		Reason: fmt.Sprintf("files and folders: %d", s.Closed.Count),
+		Effect: "users keep their access to them there",
 		Remedy: fmt.Sprintf("repeat the chmod in %s; if the application needs those rights, undo it in %s instead", s.Source, s.Target),
 	}
 }

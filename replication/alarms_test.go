@@ -76,7 +76,7 @@ func TestAlarms(t *testing.T) {
 // A run that fences the database must be able to explain the alarm.
 func TestFailingLogNamesItsDatabase(t *testing.T) {
 	cfg := Config{Datasets: []Dataset{{Name: "log", Points: &Points{Database: &Database{Name: "orders"}}}}}
-	all := []Status{{Dataset: "log", Owner: "a", State: State{Condition: Failing}}}
+	all := []Status{{Dataset: "log", Owner: "a", Condition: Failing}}
 	if found := Alarms(cfg, all, nil, time.Now()); len(found) != 1 || found[0].Database != "orders" {
 		t.Errorf("found %+v", found)
 	}
@@ -94,7 +94,7 @@ func TestFailedRenewalWarnsBeforeTheExpiry(t *testing.T) {
 		{"", time.Minute, ""},
 	} {
 		usage := store.Usage{Credentials: []store.Credentials{{Bucket: "vault", Expires: expiry, Error: c.err}}}
-		s := Status{Dataset: "photos", Target: "remote", Owner: "a", Usage: &Usage{"a", usage}, State: State{Condition: InSync}}
+		s := Status{Dataset: "photos", Target: "remote", Owner: "a", Usage: &Usage{"a", usage}, Condition: InSync}
 		got := ""
 		for _, a := range Alarms(Config{}, []Status{s}, nil, expiry.Add(-c.left)) {
 			got += a.Effect

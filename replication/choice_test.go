@@ -20,8 +20,10 @@ func hourOfChoice(h float64) time.Time {
 func filesIn(store string, hours ...float64) pointCopy {
 	c := pointCopy{method: pointMethod{}, dataset: "data", store: store}
 	for i, h := range hours {
-		p := backup.Point{Time: hourOfChoice(h), End: hourOfChoice(h)}
-		p.Serial = uint64(len(hours) - i)
+		p := backup.Point{
+			Time: hourOfChoice(h), End: hourOfChoice(h),
+			Serial: uint64(len(hours) - i),
+		}
 		c.points = append(c.points, p)
 	}
 	return c
@@ -318,7 +320,7 @@ func TestInspectDestination(t *testing.T) {
 
 func TestTargetsForPlace(t *testing.T) {
 	d := Dataset{
-		Targets: []Location{{Name: "disk", Settings: Settings{Dir: "/backup", Site: "a"}}, {Name: "vault"}},
+		Targets: []Location{{Name: "disk", Dir: "/backup", Site: "a"}, {Name: "vault"}},
 		Points:  &Points{Places: []RestorePlace{{Node: "a1", Site: "a"}, {Node: "r1", Site: "r"}}},
 	}
 	for site, first := range map[string]string{"a": "disk", "r": "vault", "none": "disk"} {

@@ -14,7 +14,7 @@ func TestRanges(t *testing.T) {
 	day := time.Date(2026, 12, 17, 0, 0, 0, 0, time.UTC)
 	hour := func(h float64) time.Time { return day.Add(time.Duration(h * float64(time.Hour))) }
 	points := []backup.Point{{End: hour(21)}, {End: hour(12)}, {End: hour(6)}, {End: hour(3)}} // the latest first
-	state := State{LogState: LogState{LogEnds: []dblog.Mark{{Time: hour(8)}, {Time: hour(10)}}}, CompleteTo: hour(20)}
+	state := State{LogEnds: []dblog.Mark{{Time: hour(8)}, {Time: hour(10)}}, CompleteTo: hour(20)}
 	all := ranges(points, state)
 	want := []Range{{hour(3), hour(8)}, {hour(12), hour(20)}}
 	if diff := cmp.Diff(want, all); diff != "" {
@@ -36,7 +36,7 @@ func TestRanges(t *testing.T) {
 			t.Errorf("%v h: found %q, want %q", at, got, want)
 		}
 	}
-	state = State{CompleteTo: hour(8), LogState: LogState{LogEnds: []dblog.Mark{{Time: hour(8)}}, Base: hour(12.5)}} // just after a base backup
+	state = State{CompleteTo: hour(8), LogEnds: []dblog.Mark{{Time: hour(8)}}, Base: hour(12.5)} // just after a base backup
 	if diff := cmp.Diff([]Range{{hour(3), hour(8)}, {hour(12), hour(12.5)}}, ranges(points[1:], state)); diff != "" {
 		t.Error(diff)
 	}
@@ -74,7 +74,7 @@ func TestGapIsRemembered(t *testing.T) {
 
 func TestRestoreComparesLogWithState(t *testing.T) {
 	hour := func(h int) time.Time { return time.Date(2026, 12, 17, h, 0, 0, 0, time.UTC) }
-	s := State{CompleteTo: hour(8), LogState: LogState{Base: hour(1), LogPosition: "s/3"}}
+	s := State{CompleteTo: hour(8), Base: hour(1), LogPosition: "s/3"}
 	s.loseLog()
 	s.Base, s.CompleteTo, s.LogPosition = hour(12), hour(20), "s/7"
 	for name, c := range map[string]struct {
@@ -122,7 +122,7 @@ func TestLostStateClaimsNoEarlierRange(t *testing.T) {
 func TestInexactLogIsNeverClaimed(t *testing.T) {
 	hour := func(h int) time.Time { return time.Now().Truncate(time.Hour).Add(time.Duration(h) * time.Hour) }
 	points := []backup.Point{{Time: hour(-3), End: hour(-2)}, {Time: hour(-6), End: hour(-4)}, {Time: hour(-10), End: hour(-9)}}
-	s := State{CompleteTo: hour(-8), Started: hour(-6), LogState: LogState{Base: hour(-9)}}
+	s := State{CompleteTo: hour(-8), Started: hour(-6), Base: hour(-9)}
 	for _, reason := range []string{"MIXED", "", "MIXED"} {
 		s.setInexact(reason, hour(-7))
 	}

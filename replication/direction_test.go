@@ -74,7 +74,7 @@ const twoRuns = 2*time.Minute + 7*time.Second
 // newFolders adds a third store to the bench.
 func newFolders(t *testing.T, b *bench) folders {
 	d := &b.cfg.Datasets[0]
-	d.Targets = append(d.Targets, Location{Name: "cloud", Settings: Settings{Site: "far", Dir: t.TempDir()}})
+	d.Targets = append(d.Targets, Location{Name: "cloud", Site: "far", Dir: t.TempDir()})
 	b.cfg.Site = "far"
 	f := folders{}
 	for _, l := range d.Stores() {

@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 )
 
@@ -38,7 +37,7 @@ func visit(t *testing.T, story func(*testing.T, *town)) {
 	var stores []Location
 	for _, name := range []string{"a", "b", "r"} {
 		w.folders[name] = t.TempDir()
-		stores = append(stores, Location{Name: name, Settings: Settings{Site: name, Shared: true, Dir: w.folders[name]}})
+		stores = append(stores, Location{Name: name, Site: name, Shared: true, Dir: w.folders[name]})
 	}
 	cfg := Config{Node: "b", Site: "b", Active: true, Signers: signers("a", "b"), Folder: t.TempDir(), Datasets: []Dataset{{
 		Name: "photos", Service: "shop", Incremental: Every(30 * time.Second), Deletes: true, MaxChange: 0.2, Trash: 24 * time.Hour, Source: stores[0], Targets: stores[1:],
@@ -290,7 +289,7 @@ func TestUnfinishedCopies(t *testing.T) {
 
 func TestLossJustAfterAMove(t *testing.T) {
 	copied := time.Now().Add(-time.Minute)
-	s := Status{Target: "r", Lease: "r", State: State{CompleteTo: copied, Findings: objects.Findings{Collected: map[string]time.Time{"a": copied}}}}
+	s := Status{Target: "r", Lease: "r", CompleteTo: copied, Collected: map[string]time.Time{"a": copied}}
 	s.setDirection(Direction{Source: "b", Since: time.Now()})
 	if loss := s.Loss(time.Time{}, time.Now()); !s.CompleteTo.IsZero() || !loss.Since.Equal(copied.Truncate(time.Second)) {
 		t.Errorf("found %+v, expected the changes since the last run", loss)

@@ -44,15 +44,15 @@ func TestStateWithoutFuture(t *testing.T) {
 	now, past := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), time.Unix(0, 0)
 	state := func(due, begun, retry time.Time) State {
 		return State{
-			Started: due, Full: due, Troubled: begun, Remainder: &objects.Remainder{Started: begun, Retry: retry}, LogState: LogState{Base: begun, LogKnown: begun},
-			Findings: objects.Findings{KeepBefore: begun, History: objects.TargetHistory{Since: begun, Checked: due}},
+			Started: due, Full: due, Troubled: begun, Remainder: &objects.Remainder{Started: begun, Retry: retry}, Base: begun, LogKnown: begun,
+			KeepBefore: begun, History: objects.TargetHistory{Since: begun, Checked: due},
 		}
 	}
 	ahead, near := now.AddDate(1, 0, 0), now.Add(store.ClockTolerance)
 	for _, tc := range [][2]State{
 		{state(ahead, ahead, ahead), state(past, now, time.Time{})},
 		{state(near, near, now.Add(longestVerifyRetry)), state(near, near, now.Add(longestVerifyRetry))},
-		{{LogState: LogState{Base: ahead, LogEnds: []dblog.Mark{{Time: ahead}}}}, {LogState: LogState{LogKnown: now}}},
+		{{Base: ahead, LogEnds: []dblog.Mark{{Time: ahead}}}, {LogKnown: now}},
 	} {
 		if diff := cmp.Diff(tc[1], tc[0].withoutFuture(now)); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -61,7 +61,7 @@ func TestStateWithoutFuture(t *testing.T) {
 }
 
 func TestReportFromTheFutureHidesNothing(t *testing.T) {
-	at := func(t time.Time) []Status { return []Status{{Read: t, State: State{Condition: InSync, CompleteTo: t}}} }
+	at := func(t time.Time) []Status { return []Status{{Read: t, Condition: InSync, CompleteTo: t}} }
 	now, ahead := time.Now(), time.Now().AddDate(1, 0, 0)
 	if s := Newest([]Status{{}}, at(ahead), at(now), at(ahead))[0]; !s.CompleteTo.Equal(now) {
 		t.Errorf("found %+v, expected the report of now", s)
@@ -100,7 +100,7 @@ func TestDaylightSavingTime(t *testing.T) {
 // TestReportBetweenRenewals expects that reading the lease does not take the RPO back to the time of its renewal.
 func TestReportBetweenRenewals(t *testing.T) {
 	renewed := time.Now().Add(-4 * time.Second)
-	lease, report := []Status{{Read: renewed}}, []Status{{Read: renewed, State: State{CompleteTo: time.Now()}}}
+	lease, report := []Status{{Read: renewed}}, []Status{{Read: renewed, CompleteTo: time.Now()}}
 	for _, s := range []Status{Newest(lease, report, lease)[0], Newest(report, lease)[0]} {
 		if !s.CompleteTo.Equal(report[0].CompleteTo) {
 			t.Errorf("found %s, expected the time of the report", s.CompleteTo)

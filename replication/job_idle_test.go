@@ -101,8 +101,8 @@ func TestIdleOwnerDiedLongAgo(t *testing.T) {
 
 func TestIdleStandbyWithAnOldState(t *testing.T) {
 	now := time.Now()
-	owner := Status{Owner: "a", Idle: true, Read: now.Add(-time.Minute), State: State{Condition: InSync, CompleteTo: now.Add(-time.Hour)}}
-	standby := Status{Owner: "a", Idle: true, Read: now.Add(-unreadFor), State: State{Condition: Failing, CompleteTo: now.Add(-72 * time.Hour)}}
+	owner := Status{Owner: "a", Idle: true, Read: now.Add(-time.Minute), Condition: InSync, CompleteTo: now.Add(-time.Hour)}
+	standby := Status{Owner: "a", Idle: true, Read: now.Add(-unreadFor), Condition: Failing, CompleteTo: now.Add(-72 * time.Hour)}
 	if s := Newest([]Status{standby}, []Status{owner})[0]; s.Condition != Failing || !s.CompleteTo.Equal(owner.CompleteTo) {
 		t.Errorf("found %s and %s, expected the error of the standby and the time of the owner", s.Condition, s.CompleteTo)
 	}

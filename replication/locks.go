@@ -185,7 +185,7 @@ func (s Status) LockBehind(now time.Time) bool {
 
 // lockAlarm returns the alarm about locks that are shorter or weaker than configured, or the zero value.
 func (s Status) lockAlarm(now time.Time) policy.AlarmStatus {
-	a := policy.AlarmStatus{Code: policy.AlarmLockBehind, Stage: 1, Fault: policy.Fault{Error: s.Locks.Error}}
+	a := policy.AlarmStatus{Code: policy.AlarmLockBehind, Stage: 1, Error: s.Locks.Error}
 	name, until := fmt.Sprintf("recovery points of %s in %s", s.Dataset, s.Target), s.Locks.Until
 	switch {
 	case s.LockBehind(now) && until.After(now):

@@ -30,7 +30,7 @@ func TestLocksAreExtended(t *testing.T) {
 	client := server.Client(t)
 	settings, _ := server.WithPolicies(t, server.LockedSettings(t, "vault"))
 	d := rig.dataset
-	d.Incremental, d.Targets = Every(time.Hour), []Location{{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}}
+	d.Incremental, d.Targets = Every(time.Hour), []Location{{Name: "vault", S3: settings, Prefix: "vms/"}}
 	b := &bench{cluster: &fakeCluster{}, cfg: Config{Active: true, Signers: signers("a"), Folder: t.TempDir(), Datasets: []Dataset{d}}}
 	r, stop := b.node(t, "a")
 	await(t, r, func(s Status) bool { return s.Condition == InSync })
@@ -80,7 +80,7 @@ func TestLockedUntilStaysTrue(t *testing.T) {
 	extend := func(period time.Duration) Status {
 		t.Helper()
 		settings.Lock.Period = period
-		rig.target = Location{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}
+		rig.target = Location{Name: "vault", S3: settings, Prefix: "vms/"}
 		rig.dataset.Targets = []Location{rig.target}
 		home, err := rig.open(t.Context(), rig.target)
 		if err != nil {
@@ -120,7 +120,7 @@ func TestBucketWithoutLockBlocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	settings := store.S3{Endpoint: server.URL, Bucket: name, CredentialsFile: server.CredentialsFile, Lock: store.Lock{Period: time.Hour}}
-	_, err := rig.open(t.Context(), Location{Name: "vault", Settings: Settings{S3: settings}})
+	_, err := rig.open(t.Context(), Location{Name: "vault", S3: settings})
 	if !errors.As(err, new(*objects.BlockedError)) || !strings.Contains(err.Error(), "put-object-lock-configuration --bucket plain") {
 		t.Errorf("found %v, expected a blocked dataset and the way to enable Object Lock", err)
 	}

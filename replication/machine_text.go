@@ -80,11 +80,9 @@ func (s Status) missedAlarm() policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmChangesMissed, Stage: 1, Since: s.Machine.MissedAt,
-		Fault: policy.Fault{
-			Title: fmt.Sprintf("earlier recovery points of %s may lack changes", s.Dataset),
-			Reason: fmt.Sprintf("the full run of %s UTC found and stored %s that the bitmaps had missed",
-				s.Machine.MissedAt.UTC().Format(time.DateTime), words.Bytes(float64(s.Machine.Missed))),
-		},
+		Title: fmt.Sprintf("earlier recovery points of %s may lack changes", s.Dataset),
+		Reason: fmt.Sprintf("the full run of %s UTC found and stored %s that the bitmaps had missed",
+			s.Machine.MissedAt.UTC().Format(time.DateTime), words.Bytes(float64(s.Machine.Missed))),
 		Remedy:  fmt.Sprintf("Find the program that wrote to the images past QEMU. Then end the alarm with 'pharos replication run %s --full'", s.Dataset),
 		Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
 	}
@@ -96,10 +94,8 @@ func (c Config) frozenAlarms() (list []policy.AlarmStatus) {
 		if since := machine.FrozenSince(c.ScratchFolder(), name); !since.IsZero() {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmMachineFrozen, Severity: policy.Critical, Stage: 1, Cause: "machine-frozen/" + name, Since: since,
-				Fault: policy.Fault{
-					Title:  fmt.Sprintf("the file systems of the machine %s may be frozen", name),
-					Reason: "its guest agent has not confirmed the thaw after a backup, and " + c.Node + " keeps trying",
-				},
+				Title:   fmt.Sprintf("the file systems of the machine %s may be frozen", name),
+				Reason:  "its guest agent has not confirmed the thaw after a backup, and " + c.Node + " keeps trying",
 				Remedy:  "Check that libvirt and the guest agent run. If the guest hangs, restart it",
 				Command: "virsh domfsthaw " + name,
 			})

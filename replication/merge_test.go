@@ -25,7 +25,7 @@ func TestOwnerMergesTheLog(t *testing.T) {
 	dir := t.TempDir()
 	testkit.WriteFiles(t, dir, map[string]string{"key": identity.String()})
 	d := Dataset{
-		Name: "shopdb", Targets: []Location{{Name: "vault", Settings: Settings{Dir: t.TempDir()}}}, Incremental: Every(24 * time.Hour),
+		Name: "shopdb", Targets: []Location{{Name: "vault", Dir: t.TempDir()}}, Incremental: Every(24 * time.Hour),
 		Points: &Points{Database: &Database{Name: "shopdb", Engine: database.PostgreSQL}, KeyFile: dir + "/key"}, trust: Config{}.readOnly(),
 	}
 	now := time.Now()

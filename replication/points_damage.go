@@ -251,10 +251,8 @@ func (s Status) damageAlarm() policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmCopyUnverified, Stage: 1, Since: s.Damage.Found,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("backups of %s in %s are damaged", s.Dataset, s.Target),
-			Reason: s.Damage.String(),
-		},
+		Title:  fmt.Sprintf("backups of %s in %s are damaged", s.Dataset, s.Target),
+		Reason: s.Damage.String(),
 		Remedy: s.DamageAdvice(),
 	}
 }

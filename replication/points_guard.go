@@ -169,10 +169,8 @@ func (s Status) suspectAlarm() policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPointSuspect, Stage: 1,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("the source of %s may be damaged", s.Dataset),
-			Reason: ChangeText(s.Suspect) + ", more than max_change",
-		},
+		Title:   fmt.Sprintf("the source of %s may be damaged", s.Dataset),
+		Reason:  ChangeText(s.Suspect) + ", more than max_change",
 		Remedy:  "The good recovery points are kept. Repair the source, or accept the change with '" + s.AcceptCommand() + "'",
 		Command: "pharos backup list " + s.Dataset + " --from " + s.Target,
 	}

@@ -131,7 +131,7 @@ func TestLostRepositoryWaitsForAccept(t *testing.T) {
 
 func TestLostRepositoryIsNoticedBetweenRuns(t *testing.T) {
 	r, _ := newPointRig(t)
-	r.state = State{Condition: InSync, PointState: PointState{Stored: 1}}
+	r.state = State{Condition: InSync, Stored: 1}
 	for _, key := range []string{"vms/kopia.repository", "vms/xn0"} {
 		storetest.Put(t, r.home.Store, key, "content")
 	}

@@ -19,7 +19,7 @@ func TestLifecycleRules(t *testing.T) {
 	server := storetest.StartVersionedServer(t)
 	rig, _ := newPointRig(t)
 	settings := server.LockedSettings(t, "vault")
-	home, err := rig.open(t.Context(), Location{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"})
+	home, err := rig.open(t.Context(), Location{Name: "vault", S3: settings, Prefix: "vms/"})
 	if err != nil {
 		t.Fatal(err)
 	}

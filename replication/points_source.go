@@ -50,7 +50,7 @@ func (d Dataset) directed(name string) (Dataset, error) {
 		d.RunOn = place.Node
 	}
 	migrates := d.traits().onHypervisor && d.Source.Node == ""
-	d.Source = Location{Settings: Settings{Site: place.Site, Node: place.Node, Dir: place.Path}}
+	d.Source = Location{Site: place.Site, Node: place.Node, Dir: place.Path}
 	if migrates {
 		d.Source.Node = ""
 	}

@@ -47,7 +47,7 @@ func TestSourceMoves(t *testing.T) {
 	rig, source := newPointRig(t)
 	b, restored := newBench(t), t.TempDir()
 	d := &b.cfg.Datasets[0]
-	d.Source, d.Points = Location{Settings: Settings{Node: "a", Dir: source}}, rig.dataset.Points
+	d.Source, d.Points = Location{Node: "a", Dir: source}, rig.dataset.Points
 	d.Points.Places, d.Points.Retention = []RestorePlace{{Node: "b", Site: "remote", Path: restored}}, backup.Retention{Last: 1}
 	testkit.WriteFiles(t, restored, map[string]string{"empty": ""}) // suspect without Restored
 	await := func(r *Replicator, order uint64, err error) {

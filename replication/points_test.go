@@ -54,7 +54,7 @@ func newPointRig(t *testing.T) (*pointRig, string) {
 	}
 	d.trust = Config{}.readOnly()
 	to := objects.Place{Store: storetest.OpenDir(t, t.TempDir()), Prefix: "vms/"}
-	d.Targets = []Location{{Name: "there", Settings: Settings{Dir: to.Store.String()}, Prefix: to.Prefix}}
+	d.Targets = []Location{{Name: "there", Dir: to.Store.String(), Prefix: to.Prefix}}
 	j := newJob(Config{Folder: t.TempDir()}, d, d.Targets[0], slog.New(slog.DiscardHandler))
 	return &pointRig{j, request{home: target{Place: to}}, &meter.Progress{Started: time.Now()}}, source
 }

@@ -28,7 +28,7 @@ func TestPrepareFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	d, dir := r.dataset, filepath.Join(t.TempDir(), "vms.restore-1")
-	d.Targets = append([]Location{{Name: "lost", Settings: Settings{Dir: "/missing"}}}, d.Targets...)
+	d.Targets = append([]Location{{Name: "lost", Dir: "/missing"}}, d.Targets...)
 	choices, err := Choose(t.Context(), []Dataset{d}, time.Time{})
 	if err != nil {
 		t.Fatal(err)

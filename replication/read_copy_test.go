@@ -13,7 +13,7 @@ import (
 
 func TestReadCopyFindsUselessCopies(t *testing.T) {
 	dir := t.TempDir()
-	d := Dataset{Name: "photos", Targets: []Location{{Name: "far", Settings: Settings{Site: "remote", Dir: dir}}}}
+	d := Dataset{Name: "photos", Targets: []Location{{Name: "far", Site: "remote", Dir: dir}}}
 	expect := func(want string) {
 		t.Helper()
 		read, err := d.ReadCopy(t.Context(), "remote", t.TempDir()+"/photos", 0, &meter.Progress{})

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -29,9 +30,7 @@ func (s *siege) signAsLater(more map[string]any) []byte {
 		s.t.Fatal(err)
 	}
 	delete(fields, "signature")
-	for name, value := range more {
-		fields[name] = value
-	}
+	maps.Copy(fields, more)
 	text, _ := json.Marshal(fields)
 	fields["signature"] = ed25519.Sign(keyOf("a"), fmt.Appendf(nil, "pharos control record\x00photos\x00there\x00%s", text))
 	text, _ = json.Marshal(fields)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/replication/objects"
 	"github.com/scloudstack/pharos/store"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -35,7 +34,7 @@ func newBench(t *testing.T) *bench {
 		Folder: t.TempDir(),
 		Datasets: []Dataset{{
 			Name: "photos", Incremental: Every(time.Minute), RPO: 3 * time.Minute, Deletes: true, MaxChange: 0.2, Trash: time.Hour,
-			Source: Location{Name: "here", Settings: Settings{Dir: dirs[0]}}, Targets: []Location{{Name: "there", Settings: Settings{Dir: dirs[1]}}},
+			Source: Location{Name: "here", Settings: Settings{Dir: dirs[0]}}, Targets: []Location{{Name: "there", Dir: dirs[1]}},
 		}},
 	}}
 }
@@ -91,11 +90,12 @@ func TestSchedule(t *testing.T) {
 		time.Sleep(time.Minute + time.Second)
 		b.expect(t, true)
 		s := only(t, r)
-		want := Status{Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read, State: State{
+		want := Status{
+			Dataset: "photos", Source: "here", Target: "there", Lease: "there", Goal: 3 * time.Minute, Owner: "a", Read: s.Read,
 			Condition: InSync, CompleteTo: begin.Add(time.Minute), Copied: s.Copied, Started: begin.Add(time.Minute), Next: begin.Add(2 * time.Minute),
 			Features: store.Features{ConditionalWrites: true, ConditionalUploads: true, Checksums: true, PlainETags: true}, Folders: s.Folders,
-			Findings: objects.Findings{History: objects.TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)}},
-		}}
+			History: objects.TargetHistory{Store: "there", Since: begin.Add(-clockError), Adopted: true, Checked: begin.Add(time.Minute - clockError)},
+		}
 		if diff := cmp.Diff(want, s); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
@@ -367,12 +367,12 @@ func TestEndangered(t *testing.T) {
 	}{
 		"the next run ends in time":         {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 14 * time.Minute}, false},
 		"the next run ends too late":        {State{Condition: InSync, CompleteTo: at(-5), Next: at(10), Took: 16 * time.Minute}, true},
-		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: meter.Amount{Left: 9 * time.Minute}}, false},
-		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Amount: meter.Amount{Left: 11 * time.Minute}}, true},
+		"this run ends in time":             {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Left: 9 * time.Minute}, false},
+		"this run ends too late":            {State{Condition: Copying, CompleteTo: at(-20), Started: at(-5), Left: 11 * time.Minute}, true},
 		"this run began, as long as before": {State{Condition: Copying, CompleteTo: at(-20), Started: now, Took: 11 * time.Minute}, true},
-		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Amount: meter.Amount{Left: 11 * time.Minute}}, false},
+		"the rate of the first seconds":     {State{Condition: Copying, CompleteTo: at(-20), Started: now.Add(-2 * time.Second), Left: 11 * time.Minute}, false},
 		"missed already":                    {State{Condition: Copying, CompleteTo: at(-31), Started: now, Took: 11 * time.Minute}, false},
-		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, LogState: LogState{Base: at(-60)}, Next: at(23 * 60)}, false},
+		"the log of a database is stored":   {State{Condition: InSync, CompleteTo: now, Base: at(-60), Next: at(23 * 60)}, false},
 		"nothing is known":                  {State{Condition: Waiting}, false},
 	} {
 		if got := (Status{Goal: 30 * time.Minute, State: tt.state}).Endangered(now); got != tt.want {
@@ -416,7 +416,7 @@ func TestStatusWithoutNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	lost := b.cfg.Datasets[0]
-	lost.Targets = []Location{{Name: "lost", Settings: Settings{S3: store.S3{Endpoint: "http://" + silent.Addr().String(), Bucket: "copies", CredentialsFile: credentials}}}}
+	lost.Targets = []Location{{Name: "lost", S3: store.S3{Endpoint: "http://" + silent.Addr().String(), Bucket: "copies", CredentialsFile: credentials}}}
 	b.cfg.Datasets = []Dataset{lost, lost, b.cfg.Datasets[0]}
 	begin := time.Now()
 	all := ReadStatus(t.Context(), b.cfg)

@@ -93,7 +93,7 @@ func (d Dataset) openDestination(stores map[string]Settings, to string) (objects
 			return d.Open(l)
 		}
 	}
-	return d.Open(Location{Name: to, Settings: Settings{Dir: to}})
+	return d.Open(Location{Name: to, Dir: to})
 }
 
 // folderIn returns the part of an absolute path below root, with "/" at the end, or "" for root itself. It also recognizes

@@ -47,7 +47,7 @@ func TestServedDirectories(t *testing.T) {
 
 // The vault is a directory of the node b. The host of the test has the same path, with nothing in it.
 func TestVaultIsOnePlace(t *testing.T) {
-	vault := Location{Name: "vault", Settings: Settings{Dir: t.TempDir(), Node: "b", Site: "two"}, Prefix: "db/"}
+	vault := Location{Name: "vault", Dir: t.TempDir(), Node: "b", Site: "two", Prefix: "db/"}
 	address := func(host byte) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), 1)
 	}
@@ -79,7 +79,7 @@ func TestVaultIsOnePlace(t *testing.T) {
 }
 
 func TestSamePathAtAnotherSiteHasItsOwnRecord(t *testing.T) {
-	a, b := Location{Name: "a", Settings: Settings{Dir: "/srv", Site: "one"}}, Location{Name: "b", Settings: Settings{Dir: "/srv", Site: "two"}}
+	a, b := Location{Name: "a", Dir: "/srv", Site: "one"}, Location{Name: "b", Dir: "/srv", Site: "two"}
 	if got := (Dataset{Source: a, Targets: []Location{b}}).record(b, nil).boundTo(); got != "b" {
 		t.Errorf("the record of b is bound to %s", got)
 	}

@@ -91,10 +91,8 @@ func (s Status) hiddenAlarm() policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmPointsHidden, Severity: policy.Critical, Stage: 5, Since: h.Since,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("recovery points of %s in %s were tampered with", s.Dataset, s.Target),
-			Reason: h.Error(),
-		},
+		Title:   fmt.Sprintf("recovery points of %s in %s were tampered with", s.Dataset, s.Target),
+		Reason:  h.Error(),
 		Remedy:  "The former versions are " + intact + ". Replace the credentials. Backups continue after '" + h.Command("replication repair") + "'",
 		Command: h.Command("backup list"),
 	}

@@ -35,7 +35,7 @@ func newAttackRig(t *testing.T, server *storetest.Server, lock time.Duration) *a
 	rig, source := newPointRig(t)
 	settings := server.LockedSettings(t, "vault")
 	settings.Lock.Period = lock
-	rig.target = Location{Name: "vault", Settings: Settings{S3: settings}, Prefix: "vms/"}
+	rig.target = Location{Name: "vault", S3: settings, Prefix: "vms/"}
 	rig.dataset.Targets, rig.dataset.MaxChange = []Location{rig.target}, 1
 	rig.dataset.Points.Retention = backup.Retention{Daily: 1}
 	var err error
@@ -208,7 +208,7 @@ func TestObjectsAsOf(t *testing.T) {
 	settings := server.LockedSettings(t, "copy")
 	d := Dataset{
 		Name: "photos", Source: Location{Name: "here", Settings: Settings{Dir: t.TempDir()}}, trust: Config{}.readOnly(),
-		Targets: []Location{{Name: "there", Settings: Settings{S3: settings}, Prefix: "photos/"}},
+		Targets: []Location{{Name: "there", S3: settings, Prefix: "photos/"}},
 	}
 	bucket, err := store.OpenS3(settings)
 	if err != nil {
@@ -226,7 +226,7 @@ func TestObjectsAsOf(t *testing.T) {
 
 func TestFailingListingRaisesAlarm(t *testing.T) {
 	now := time.Now()
-	s := Status{Lock: store.Lock{Period: time.Hour}, State: State{Condition: InSync}}
+	s := Status{Lock: store.Lock{Period: time.Hour}, Condition: InSync}
 	for age, want := range map[time.Duration]policy.AlarmCode{2 * time.Hour: "", 4 * time.Hour: policy.AlarmCopyUnverified} {
 		s.Versions.Listed = now.Add(-age)
 		if s.copyAlarm(Dataset{}, now).Code != want {
@@ -253,7 +253,7 @@ func TestFailedSearchInAPartlyVersionedBucket(t *testing.T) {
 		}
 		r, _ := newPointRig(t)
 		bucket := store.S3{Endpoint: server.URL, Bucket: "vault", Region: "us-east-1", CredentialsFile: credentials}
-		r.target = Location{Name: "vault", Settings: Settings{S3: bucket}, Prefix: "vms/"}
+		r.target = Location{Name: "vault", S3: bucket, Prefix: "vms/"}
 		r.dataset.Targets = []Location{r.target}
 		if err := r.checkVersions(t.Context(), everything); (err != nil) != reported {
 			t.Errorf("with %q, found %v, expected an error: %t", versioning, err, reported)
@@ -264,7 +264,7 @@ func TestFailedSearchInAPartlyVersionedBucket(t *testing.T) {
 func TestNewestListingWins(t *testing.T) {
 	now := time.Now()
 	status := func(read, listed time.Duration, h *Hidden) []Status {
-		return []Status{{Read: now.Add(-read), State: State{Condition: InSync, PointState: PointState{Versions: VersionState{now.Add(-listed), h}}}}}
+		return []Status{{Read: now.Add(-read), Condition: InSync, Versions: VersionState{now.Add(-listed), h}}}
 	}
 	if s := Newest(status(0, time.Hour, nil), status(time.Minute, time.Minute, &Hidden{}))[0]; s.Condition != Blocked {
 		t.Errorf("found %s, expected the finding of another node", s.Condition)

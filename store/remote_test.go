@@ -301,7 +301,7 @@ func TestAnotherNodeOfTheSiteServes(t *testing.T) {
 // TestLongMessagesCountAsSeveralRequests limits the memory that one node can take with its messages.
 func TestLongMessagesCountAsSeveralRequests(t *testing.T) {
 	dir := t.TempDir()
-	s := &server{Served: Served{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
+	s := &server{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
 	for _, tt := range []struct {
 		others int32
 		bytes  int
@@ -327,7 +327,7 @@ func FuzzRemoteRequest(f *testing.F) {
 	f.Add("open", frames(call{Store: "files", Key: []byte("x"), Range: Range{Offset: 7}}))
 	f.Add("finish-upload", frames(call{Store: "files", Key: []byte("x"), Upload: "A", Parts: []Part{{Size: -1}}}))
 	dir := f.TempDir()
-	s := &server{Served: Served{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
+	s := &server{Stores: map[string]Export{"files": {Dir: dir, Folders: []string{""}}}, dirs: map[string]Store{"files": check(OpenDir(dir))}}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
 		_, _ = s.handle(t.Context(), method, &request{w: io.Discard, body: bytes.NewReader(body), control: http.NewResponseController(nil), traffic: &Traffic{}}, new(atomic.Int32))
 	})

@@ -113,7 +113,7 @@ func (b *bucket) Histories(ctx context.Context, prefix, after string) iter.Seq2[
 func (b *bucket) version(o minio.ObjectInfo) Version {
 	written := cmp.Or(ulidTime(o.VersionID), o.LastModified)
 	return Version{
-		Object:  Object{Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(written), Version: o.VersionID},
+		Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: b.local(written), Version: o.VersionID,
 		Written: written, Marker: o.IsDeleteMarker, current: o.IsLatest,
 	}
 }

@@ -48,8 +48,7 @@ func TestFolderWithoutPermission(t *testing.T) {
 	defer func() { _, _ = unix.SetfsuidRetUid(own) }()
 	var got []string
 	for o, err := range s.List(t.Context(), "", "") {
-		var u *store.UnlistedError
-		if errors.As(err, &u) {
+		if u, ok := errors.AsType[*store.UnlistedError](err); ok {
 			got = append(got, "not listed: "+u.Key)
 		} else if got = append(got, o.Key); err != nil {
 			t.Fatal(err)

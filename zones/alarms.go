@@ -59,10 +59,8 @@ func SignatureAlarms(z *Zone, now time.Time) []policy.AlarmStatus {
 	}
 	return []policy.AlarmStatus{{
 		Code: policy.AlarmZoneSignaturesOld, Severity: policy.Critical, Cause: "signatures/" + z.name, Since: signer.Expires().Add(-expiryWarning),
-		Fault: policy.Fault{
-			Title:  "signatures of " + z.name + " are not renewed",
-			Effect: "validating resolvers reject them from " + signer.Expires().Format(time.DateOnly),
-		},
+		Title:   "signatures of " + z.name + " are not renewed",
+		Effect:  "validating resolvers reject them from " + signer.Expires().Format(time.DateOnly),
 		Remedy:  "check the clock of this node",
 		Command: "pharos doctor",
 	}}

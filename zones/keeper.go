@@ -358,9 +358,9 @@ func (k *Keeper) Rollback(name string) (Loaded, error) {
 		}
 		return Loaded{
 			Spec: Spec{Name: name, File: v.File}, Zone: z, Source: LastGood,
-			Err:        fmt.Errorf("%w (serial %d)", ErrRolledBack, left.serial),
-			refuses:    append(slices.Clone(left.refused), left.digest),
-			rolledBack: rolledBack{copyOf: v.Number, before: v.before},
+			Err:     fmt.Errorf("%w (serial %d)", ErrRolledBack, left.serial),
+			refuses: append(slices.Clone(left.refused), left.digest),
+			copyOf:  v.Number, before: v.before,
 		}, nil
 	}
 	return Loaded{}, errors.Join(append(errs, fmt.Errorf("no earlier version of the zone %s is kept", name))...)

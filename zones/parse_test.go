@@ -77,8 +77,7 @@ func TestErrors(t *testing.T) {
 			}
 			want = append(want, p)
 		}
-		var got policy.Problems
-		if !errors.As(err, &got) {
+		if got, ok := errors.AsType[policy.Problems](err); !ok {
 			t.Errorf("%q: error %v", tc.text, err)
 		} else if d := cmp.Diff(want.Error(), got.Error()); d != "" {
 			t.Errorf("%q: (-want +got)\n%s", tc.text, d)

@@ -117,8 +117,8 @@ func (l Log) LastNote(ctx context.Context, from string) ([]byte, error) {
 		}
 		last = append(last[max(0, len(last)+1-tried):], p)
 	}
-	for n := len(last) - 1; n >= 0; n-- {
-		o, err := l.Store.Stat(ctx, l.Prefix+last[n].key())
+	for _, p := range slices.Backward(last) {
+		o, err := l.Store.Stat(ctx, l.Prefix+p.key())
 		if err != nil {
 			return nil, err
 		}

@@ -78,7 +78,7 @@ func TestSameLagEverywhere(t *testing.T) {
 	} {
 		var replica, dataset fixedNode
 		replica.status.Databases = []lag.Status{{Database: "orders", Members: []lag.Member{{Site: "remote", Role: database.Replica, Received: &tc.lag}}}}
-		dataset.datasets = []replication.Status{{Dataset: "photos", Target: "remote", State: replication.State{CompleteTo: now.Add(-tc.lag)}}}
+		dataset.datasets = []replication.Status{{Dataset: "photos", Target: "remote", CompleteTo: now.Add(-tc.lag)}}
 		dataset.status.Summary.Now = now
 		for _, shown := range []struct{ want, terminal, browser string }{
 			{tc.database, printed(func(p *page) { p.databases(replica.status.Databases, now, "") }), dashboardPage(t, replica)},

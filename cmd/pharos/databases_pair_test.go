@@ -10,7 +10,7 @@ import (
 
 func TestPairInWords(t *testing.T) {
 	opened := time.Date(2026, 3, 1, 3, 12, 11, 0, time.Local)
-	o := failover.Overview{Status: failover.Status{Database: "orders", Primary: "city-b"}, Pair: []policy.SiteID{"city-a", "city-b"}}
+	o := failover.Overview{Database: "orders", Primary: "city-b", Pair: []policy.SiteID{"city-a", "city-b"}}
 	show := func(p *page) { p.pair(o, opened.Add(time.Hour)) }
 	wantPage(t, "orders: primary at city-b.\nAutomatic failover to city-a is possible now.\n", show)
 

@@ -36,7 +36,7 @@ acknowledged commits, the failover takes effect once it has confirmed none for
 }
 
 func (a *app) pairRunCmd(kind plan.Kind, cmd *cobra.Command) *cobra.Command {
-	f := runFlags{Request: plan.Request{Kind: kind}}
+	f := runFlags{Kind: kind}
 	cmd.Use, cmd.Args = string(kind)+" NAME --to SITE --reason REASON", requireArgs("NAME")
 	cmd.Long += "\n\n" + longRun
 	cmd.ValidArgsFunction = a.complete(func(s api.Status) []string {

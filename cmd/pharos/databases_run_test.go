@@ -11,7 +11,7 @@ import (
 
 func TestMovedInPair(t *testing.T) {
 	run := plan.Run{
-		Request: plan.Request{Kind: plan.Switchover, Database: "orders", Site: "city-a"}, From: []policy.SiteID{"city-b"}, To: "city-a",
+		Kind: plan.Switchover, Database: "orders", Site: "city-a", From: []policy.SiteID{"city-b"}, To: "city-a",
 		Databases: []string{"orders"}, Searched: []string{"orders"}, Blocked: noon, Moved: noon.Add(2 * time.Second),
 		Steps: []plan.StepRecord{{Step: plan.StepPromote, Result: "ok", Ended: noon.Add(1100 * time.Millisecond)}},
 	}

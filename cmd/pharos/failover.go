@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) failoverCmd() *cobra.Command {
-	f := runFlags{Request: plan.Request{Kind: plan.Failover}}
+	f := runFlags{Kind: plan.Failover}
 	cmd := &cobra.Command{
 		Use:   "failover PLAN --reason REASON",
 		Short: "Move the services of a plan and their data away from a lost site",

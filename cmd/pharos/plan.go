@@ -57,7 +57,7 @@ but some answers differ, verify was skipped, applications or copies at the
 source may still write, or a planned run has lost data or can't tell.`
 
 func (a *app) switchoverCmd() *cobra.Command {
-	f := runFlags{Request: plan.Request{Kind: plan.Switchover}}
+	f := runFlags{Kind: plan.Switchover}
 	cmd := &cobra.Command{
 		Use:   "switchover PLAN --reason REASON",
 		Short: "Move the services of a plan to its target, once that has all changes",
@@ -83,7 +83,7 @@ const (
 )
 
 func (a *app) failbackCmd() *cobra.Command {
-	f := runFlags{Request: plan.Request{Kind: plan.Failback}}
+	f := runFlags{Kind: plan.Failback}
 	cmd := &cobra.Command{
 		Use:   "failback PLAN --reason REASON",
 		Short: "Return the services of a plan to their first site",

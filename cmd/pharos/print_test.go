@@ -30,7 +30,7 @@ func TestPeersCannotForgeLines(t *testing.T) {
 			p.overrides([]policy.OverrideStatus{{Key: "all", Author: "root", Reason: forged, Given: now}}, now)
 		},
 		"alarms": func(p *page) {
-			p.problem(summary.Problem{Ack: &summary.Ack{Reason: forged}, Fault: policy.Fault{Title: "t"}, Advice: forged}, now)
+			p.problem(summary.Problem{Ack: &summary.Ack{Reason: forged}, Title: "t", Advice: forged}, now)
 		},
 		"status": func(p *page) {
 			p.status(api.Status{Decision: policy.Status{Now: now, Drains: []policy.DrainStatus{{Key: "site/city-a", Reason: forged}}}}, true)

@@ -22,8 +22,10 @@ func TestListNamesTheTimeOfALateCopy(t *testing.T) {
 
 func TestWarningOfInconsistentPoint(t *testing.T) {
 	point := func(hoursAgo time.Duration, changed ...string) backup.Point {
-		p := backup.Point{Time: noon.Add(-hoursAgo*time.Hour + time.Millisecond)}
-		p.Changed = changed
+		p := backup.Point{
+			Time:    noon.Add(-hoursAgo*time.Hour + time.Millisecond),
+			Changed: changed,
+		}
 		return p
 	}
 	const warning = "Warning: recovery point 2026-11-23 12:00:00 is inconsistent: a.raw, b\\u000a changed during the backup.\n"
@@ -43,7 +45,7 @@ func TestWarningOfInconsistentPoint(t *testing.T) {
 func TestEntriesOfAnIncompleteRestoreHaveTheirOwnLines(t *testing.T) {
 	var out, errs strings.Builder
 	a := &app{out: &out, err: &errs, getenv: func(string) string { return "" }}
-	result := &replication.RestoredFiles{Restored: backup.Restored{Failed: []backup.Failure{{Path: "a\n", Error: "x"}, {Path: "b", Error: "y"}}}}
+	result := &replication.RestoredFiles{Failed: []backup.Failure{{Path: "a\n", Error: "x"}, {Path: "b", Error: "y"}}}
 	code := a.reportError(nil, &commandError{a.restoredFiles(result, "to")})
 	const want = "Not restored (2).\n  a\\u000a: x\n  b: y\npharos: partially applied: the restore is not complete\n"
 	if code != exitPartial || errs.String() != want {

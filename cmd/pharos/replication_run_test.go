@@ -11,7 +11,7 @@ import (
 func TestOrderedRun(t *testing.T) {
 	begin := time.Date(2026, 12, 17, 14, 0, 0, 0, time.UTC)
 	state := func(c replication.Condition, done, ended uint64) replication.Status {
-		return replication.Status{Target: "remote", Read: begin, State: replication.State{Condition: c, Done: done, Ended: ended, Reason: "full"}}
+		return replication.Status{Target: "remote", Read: begin, Condition: c, Done: done, Ended: ended, Reason: "full"}
 	}
 	part := state(replication.InSync, 5, 5)
 	part.FullOrder = 5

@@ -43,7 +43,7 @@ not restored exactly, the log of a database is incomplete, or a step was skipped
 func (a *app) restoreCmd() *cobra.Command {
 	var path, at, base, clone string
 	var asOf asOfFlag
-	run := runFlags{Request: plan.Request{Kind: plan.Failover}}
+	run := runFlags{Kind: plan.Failover}
 	r := replication.RestoreRequest{SkipDamaged: a.warnOfDamage, Selected: a.warnOfPoint}
 	cmd := &cobra.Command{
 		Use:   "restore {DATASET | --plan PLAN} [--at TIME] [--to DIR|STORE/FOLDER]",

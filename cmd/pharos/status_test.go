@@ -23,8 +23,8 @@ func TestStatusPage(t *testing.T) {
 				Command: "pharos explain www.shop.example.", Since: down,
 			},
 			Problems: []summary.Problem{
-				{Cause: "site/city-a", Severity: policy.Critical, Since: down, Fault: policy.Fault{Title: "Site city-a is down"}, Items: []summary.Item{{Name: "shop", Text: "connection refused", Since: down}}},
-				{Cause: "clock/edge-r1", Severity: policy.Warning, Ack: &summary.Ack{Author: "ann", Reason: "known", Given: down}, Fault: policy.Fault{Title: "The clocks differ"}},
+				{Cause: "site/city-a", Severity: policy.Critical, Since: down, Title: "Site city-a is down", Items: []summary.Item{{Name: "shop", Text: "connection refused", Since: down}}},
+				{Cause: "clock/edge-r1", Severity: policy.Warning, Ack: &summary.Ack{Author: "ann", Reason: "known", Given: down}, Title: "The clocks differ"},
 			},
 			Sites:    []summary.Site{{Site: "city-a", Metro: "city", State: summary.SiteDown, Endpoints: 1}, {Site: "city-b", Metro: "city", State: summary.Reachable, Up: 1, Endpoints: 1, Answers: 1}},
 			Services: []summary.Service{{Service: "shop", Names: []string{"www.shop.example."}, Level: policy.Warning, Note: "no other healthy endpoint", Cells: []summary.Cell{cell}}},

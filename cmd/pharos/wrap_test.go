@@ -136,11 +136,9 @@ func TestProblemHasItsRawErrorLast(t *testing.T) {
 	var b strings.Builder
 	(&page{w: &b, width: 60}).problem(summary.Problem{
 		Severity: policy.Warning, Since: noon,
-		Fault: policy.Fault{
-			Title:  "A switchover of plan to-remote would fail",
-			Reason: "shopdb at remote does not answer",
-			Error:  "dial tcp 10.3.0.5:5432: connect: connection refused",
-		},
+		Title:   "A switchover of plan to-remote would fail",
+		Reason:  "shopdb at remote does not answer",
+		Error:   "dial tcp 10.3.0.5:5432: connect: connection refused",
 		Command: "pharos switchover to-remote --dry-run",
 	}, noon.Add(time.Minute))
 	const want = `! A switchover of plan to-remote would fail  for 1m

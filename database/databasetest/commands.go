@@ -16,8 +16,10 @@ import (
 
 func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
 	return query(ctx, s, func(m *Server) database.Condition {
-		c := database.Condition{Writable: !m.Fenced && (m.Source == "" || s.set.Engine.WritableReplicas), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source)}
-		c.State = s.set.replicaState(s.site)
+		c := database.Condition{
+			Writable: !m.Fenced && (m.Source == "" || s.set.Engine.WritableReplicas), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source),
+			State: s.set.replicaState(s.site),
+		}
 		if m.Source == "" {
 			c.State = s.set.primaryState(s.site)
 		}

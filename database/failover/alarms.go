@@ -42,7 +42,7 @@ func (o Overview) alarms(now time.Time) (list []policy.AlarmStatus) {
 func (o Overview) downAlarm() policy.AlarmStatus {
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "down", Database: o.Database, Since: o.Down,
-		Fault:   policy.Fault{Title: o.outageText() + ", and is not replaced"},
+		Title:   o.outageText() + ", and is not replaced",
 		Remedy:  o.downAdvice(),
 		Command: o.Command(),
 	}
@@ -104,11 +104,9 @@ func (o Overview) obstacleAlarm(b Obstacle) policy.AlarmStatus {
 	reason := o.reason(b)
 	a := policy.AlarmStatus{
 		Code: policy.AlarmFailoverImpossible, Severity: policy.Warning, Cause: "failover/" + string(b.Reason), Since: b.Since,
-		Fault: policy.Fault{
-			Title:  "automatic failover is not possible",
-			Reason: reason.Text,
-			Error:  reason.Error,
-		},
+		Title:  "automatic failover is not possible",
+		Reason: reason.Text,
+		Error:  reason.Error,
 		Remedy: cmp.Or(b.Remedy, "it is possible again when "+o.end(b)),
 	}
 	a.DependsOn, a.Database = o.dependencies(b), o.Database

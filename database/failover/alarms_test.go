@@ -71,11 +71,9 @@ func TestAlarmOfAPrimaryThatCannotBeReplaced(t *testing.T) {
 	s := Status{Alone: "a", InSync: secondsAgo(300), Down: secondsAgo(20), Obstacles: []Obstacle{lasting(RunsAlone, "a"), lasting(NotInSyncLately, "")}}
 	want := []policy.AlarmStatus{{
 		Code: policy.AlarmPrimaryDown, Severity: policy.Critical, Cause: "database/orders/down", Shared: true, Since: s.Down, Database: "orders",
-		Fault: policy.Fault{
-			Title:  "database orders: the primary at a is down, and is not replaced",
-			Reason: "a ran alone",
-			Effect: "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
-		},
+		Title:    "database orders: the primary at a is down, and is not replaced",
+		Reason:   "a ran alone",
+		Effect:   "possible loss at b: all changes since 2026-03-01 03:14:59 UTC",
 		Remedy:   "repair the primary to lose nothing, but use no snapshot. Or accept the loss and promote b",
 		Command:  `pharos databases failover orders --to b --reason "…"`,
 		Promotes: "b",
@@ -200,7 +198,7 @@ func TestSentencesHaveNoEmptyNames(t *testing.T) {
 func TestReplicaThatNeedsACopyHasNotRestarted(t *testing.T) {
 	v := healthyView()
 	v.diverged = []policy.SiteID{cityB}
-	o := Overview{Status: Status{Primary: cityA, Obstacles: v.obstacles(cityA)}, Pair: []policy.SiteID{cityA, cityB}}
+	o := Overview{Primary: cityA, Obstacles: v.obstacles(cityA), Pair: []policy.SiteID{cityA, cityB}}
 	if text := o.FailoverText(); strings.Contains(text, "restarted") || !strings.Contains(text, "needs a full copy") {
 		t.Errorf("found %q", text)
 	}

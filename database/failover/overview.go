@@ -76,7 +76,7 @@ func Overviews(databases []database.Config, own []Status, others []VoterReport, 
 	views := slices.Concat(own, withMajority, without)
 	var list []Overview
 	for _, d := range databases {
-		o := Overview{Status: Status{Database: d.Name, Obstacles: []Obstacle{{Reason: NoVoter}}}, Pair: d.Failover.Pair[:], Waits: d.Failover.NeverAlone}
+		o := Overview{Database: d.Name, Obstacles: []Obstacle{{Reason: NoVoter}}, Pair: d.Failover.Pair[:], Waits: d.Failover.NeverAlone}
 		if i := slices.IndexFunc(views, func(s Status) bool { return s.Database == d.Name }); i >= 0 {
 			o.Status = views[i]
 		}

@@ -12,9 +12,9 @@ func TestSignsOfAMove(t *testing.T) {
 	v.replaced, v.rebuilding = []policy.SiteID{"replaced"}, []policy.SiteID{"rebuilding"}
 	v.members = map[policy.SiteID]memberView{cityA: {check: check{address: "a:5432"}}}
 	follows := func(address string) database.Condition {
-		return database.Condition{State: database.State{Role: database.Replica}, Follows: address}
+		return database.Condition{Role: database.Replica, Follows: address}
 	}
-	fenced := database.Condition{State: database.State{Role: database.Primary}}
+	fenced := database.Condition{Role: database.Primary}
 	open, waiting := fenced, fenced
 	open.Writable = true
 	waiting.Writable, waiting.Required = true, 1

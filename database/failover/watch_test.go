@@ -152,7 +152,7 @@ func TestOnlyLoginsOfManyPairsAreLimited(t *testing.T) {
 func TestReleasesThatHangStarveNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := owner{limits: newLimits()}
-		starts := func(verb verb) bool { return o.findsRoom(&attempt{action: action{Verb: verb}}) }
+		starts := func(verb verb) bool { return o.findsRoom(&attempt{Verb: verb}) }
 		first, second, third := starts(toRelease), starts(toRelease), starts(toRelease)
 		if !first || !second || third {
 			t.Error("expected room for exactly two releases")

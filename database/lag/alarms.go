@@ -127,10 +127,8 @@ func (s Status) primariesAlarm(plan PlanState, now time.Time) policy.AlarmStatus
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmSeveralPrimaries, Severity: severity, Cause: "primaries",
-		Fault: policy.Fault{
-			Title:  "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries",
-			Effect: effect,
-		},
+		Title:  "the servers in " + words.Join(s.Primaries(), " and ") + " are all primaries",
+		Effect: effect,
 		Remedy: remedy,
 	}
 }
@@ -185,10 +183,8 @@ func (s Status) diskAlarm(m Member) policy.AlarmStatus {
 	}
 	return policy.AlarmStatus{
 		Code: policy.AlarmNoWrites, Severity: policy.Critical, Cause: "writes/disk", Database: s.Database, Since: m.DiskFull,
-		Fault: policy.Fault{
-			Title:  "the disk of the primary at " + m.Site + " is full",
-			Effect: "writes fail as soon as a table must grow",
-		},
+		Title:  "the disk of the primary at " + m.Site + " is full",
+		Effect: "writes fail as soon as a table must grow",
 		Remedy: "make room there, or switch over: this starts no automatic failover",
 	}
 }
@@ -209,19 +205,15 @@ func (s Status) memberAlarm(m Member, missed problem, now time.Time) policy.Alar
 	case overdue && m.Role == database.Primary:
 		return policy.AlarmStatus{
 			Code: policy.AlarmPrimaryUnknown, Cause: "primary", Since: m.Since,
-			Fault: policy.Fault{
-				Title:  "the primary in " + m.Site + " is unknown",
-				Reason: string(m.Reason),
-				Effect: "the lag of its replicas is unknown too",
-			},
+			Title:  "the primary in " + m.Site + " is unknown",
+			Reason: string(m.Reason),
+			Effect: "the lag of its replicas is unknown too",
 		}
 	case overdue && !primaryFailed:
 		return policy.AlarmStatus{
 			Code: policy.AlarmLagUnknown, Cause: m.Site, Since: m.Since,
-			Fault: policy.Fault{
-				Title:  "the lag of " + m.Site + " is unknown",
-				Reason: string(m.Reason),
-			},
+			Title:  "the lag of " + m.Site + " is unknown",
+			Reason: string(m.Reason),
 		}
 	case missed.fault.Title != "":
 		return policy.AlarmStatus{

@@ -57,11 +57,9 @@ func (s Status) lingeringAlarm(m Member, plan PlanState, now time.Time) policy.A
 	clients := words.And(words.Each(m.Lingering, database.Client.String))
 	return policy.AlarmStatus{
 		Code: policy.AlarmLingeringClients, Cause: "clients/" + m.Site, Since: due,
-		Fault: policy.Fault{
-			Title:  fmt.Sprintf("the former primary at %s still has %s", m.Site, words.Plural(len(m.Lingering), "a client", "clients")),
-			Reason: clients,
-			Effect: "writes fail there",
-		},
+		Title:  fmt.Sprintf("the former primary at %s still has %s", m.Site, words.Plural(len(m.Lingering), "a client", "clients")),
+		Reason: clients,
+		Effect: "writes fail there",
 		Remedy: "restart each application that writes, so that it resolves the name of the database again",
 	}
 }

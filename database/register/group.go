@@ -64,7 +64,7 @@ type result struct {
 
 // newGroup starts from the last saved file, which is nil at the first start.
 func newGroup(self policy.NodeID, voters []policy.NodeID, file []byte) *group {
-	g := &group{self: self, identity: identity{ID: newID(self)}, saveNow: true}
+	g := &group{self: self, ID: newID(self), saveNow: true}
 	g.setVoters(voters)
 	if file == nil {
 		return g

@@ -76,11 +76,9 @@ func (g *Guard) findErrant(ctx context.Context, db *database.Config, r Record) (
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmErrantTransactions, Severity: policy.Critical, Cause: fmt.Sprintf("plan/errant/%s/%s", db.Name, m.Site), Shared: true, Since: time.Now(),
-			Fault: policy.Fault{
-				Title:  fmt.Sprintf("database %s at %s has transactions that %s lacks", db.Name, m.Site, primary.Site),
-				Reason: found,
-				Effect: "they were committed on this replica, and its promotion would send them to all members",
-			},
+			Title:   fmt.Sprintf("database %s at %s has transactions that %s lacks", db.Name, m.Site, primary.Site),
+			Reason:  found,
+			Effect:  "they were committed on this replica, and its promotion would send them to all members",
 			Remedy:  "read them with mariadb-binlog, copy them to the primary, then set it up as a new replica",
 			Command: "pharos databases",
 		}

@@ -280,11 +280,9 @@ func (g *Guard) Alarms(ctx context.Context) []policy.AlarmStatus {
 			}
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmFenceFailed, Severity: policy.Critical, Cause: fmt.Sprintf("plan/fence/%s/%s", db.Name, site), Shared: true, Since: f.since,
-				Fault: policy.Fault{
-					Title:  fmt.Sprintf("database %s runs at %s, but writes at %s can't be blocked", db.Name, r.Site, site),
-					Error:  fmt.Sprint(f.err),
-					Effect: "changes made there will be lost",
-				},
+				Title:   fmt.Sprintf("database %s runs at %s, but writes at %s can't be blocked", db.Name, r.Site, site),
+				Error:   fmt.Sprint(f.err),
+				Effect:  "changes made there will be lost",
 				Remedy:  fmt.Sprintf("stop that server: run %s on its host", db.Engine.StopCommand),
 				Command: "pharos databases " + db.Name,
 			})

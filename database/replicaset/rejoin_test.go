@@ -20,7 +20,7 @@ import (
 func stored(exec func(bounded.Program, context.Context) (string, error)) Cluster {
 	var entries []policy.Entry
 	return Cluster{
-		Host:        Host{Exec: exec},
+		Exec:        exec,
 		Entries:     func(context.Context) ([]policy.Entry, error) { return entries, nil },
 		Store:       func(_ context.Context, e policy.Entry, _ bool) error { entries = []policy.Entry{e}; return nil },
 		RunActivity: func([]policy.Entry, string, string) RunActivity { return RunActivity{} },

@@ -56,8 +56,8 @@ const rankCounterBits = 16
 // to it once they follow that member.
 func (p published) withPrimary(site policy.SiteID, found time.Time) published {
 	next := published{
-		Roles: policy.Roles{Primary: site, Former: slices.Clone(p.Former), Down: maps.Clone(p.Down)},
-		rank:  max(uint64(found.UnixMilli()), p.rank>>rankCounterBits+1) << rankCounterBits,
+		Primary: site, Former: slices.Clone(p.Former), Down: maps.Clone(p.Down),
+		rank: max(uint64(found.UnixMilli()), p.rank>>rankCounterBits+1) << rankCounterBits,
 	}
 	if p.Primary == site {
 		next.Replicas = p.Replicas

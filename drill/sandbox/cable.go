@@ -52,8 +52,8 @@ func newCable() (Cable, *os.File, error) {
 func (s setup) connectCables(bridge netlink.Link) error {
 	for i := range s.Cables {
 		port := &netlink.Veth{
-			LinkAttrs: netlink.LinkAttrs{Name: "port" + strconv.Itoa(i), MTU: cableMTU, TxQLen: -1, MasterIndex: bridge.Attrs().Index},
-			PeerName:  "plug" + strconv.Itoa(i),
+			Name: "port" + strconv.Itoa(i), MTU: cableMTU, TxQLen: -1, MasterIndex: bridge.Attrs().Index,
+			PeerName: "plug" + strconv.Itoa(i),
 		}
 		if err := netlink.LinkAdd(port); err != nil {
 			return fmt.Errorf("create a veth pair: %w", err)

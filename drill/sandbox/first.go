@@ -113,7 +113,7 @@ func (s setup) makeNetwork() error {
 	if err != nil {
 		return err
 	}
-	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: Bridge, TxQLen: -1}}
+	bridge := &netlink.Bridge{Name: Bridge, TxQLen: -1}
 	if err := netlink.LinkAdd(bridge); err != nil {
 		return fmt.Errorf("create a bridge: %w", err)
 	}

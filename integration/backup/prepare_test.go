@@ -46,7 +46,7 @@ func newPreparation(t *testing.T, engine db.Engine, dsn string, target *server) 
 	cfg := replication.Config{Node: "a", Active: true, Folder: dir, Signers: map[string]replication.Signer{"a": {Key: public, Replicates: true}}}
 	cfg.Datasets = []replication.Dataset{{
 		Name: "stock", Incremental: replication.Every(24 * time.Hour), MaxChange: 1,
-		Targets: []replication.Location{{Name: "vault", Settings: replication.Settings{Dir: vault}, Prefix: "stock/"}},
+		Targets: []replication.Location{{Name: "vault", Dir: vault, Prefix: "stock/"}},
 		Points: &replication.Points{
 			KeyFile: dir + "/recovery.key", Retention: backup.Retention{Daily: 2}, Places: []replication.RestorePlace{{Path: target.dir + "/data"}},
 			Database: &replication.Database{Name: "stock", Engine: engine, Logins: []db.Login{{File: dsnFile(t, dsn)}}, SlotLimit: 1 << 30},

@@ -14,7 +14,6 @@ import (
 	"filippo.io/age"
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob/s3"
-	"github.com/kopia/kopia/repo/content"
 	"github.com/kopia/kopia/snapshot"
 	"github.com/kopia/kopia/snapshot/restore"
 	"github.com/kopia/kopia/snapshot/snapshotfs"
@@ -100,8 +99,8 @@ func restoreWithKopia(ctx context.Context, dir, to string, o *s3.Options) {
 	defer func() { _ = os.RemoveAll(work) }()
 	config, password := filepath.Join(work, "config"), string(must(os.ReadFile(filepath.Join(dir, "key"))))
 	check(repo.Connect(ctx, config, must(s3.New(ctx, o, false)), password, &repo.ConnectOptions{
-		ClientOptions:  repo.ClientOptions{ReadOnly: true},
-		CachingOptions: content.CachingOptions{CacheDirectory: work, ContentCacheSizeBytes: 5000 << 20, MetadataCacheSizeBytes: 5000 << 20},
+		ReadOnly:       true,
+		CacheDirectory: work, ContentCacheSizeBytes: 5000 << 20, MetadataCacheSizeBytes: 5000 << 20,
 	}))
 	r := must(repo.Open(ctx, config, password, &repo.Options{DisableInternalLog: true}))
 	defer func() { _ = r.Close(ctx) }()

@@ -115,9 +115,9 @@ var copiers = map[string]func(ctx context.Context, source, target *s3Server, fro
 func replicateOnce(ctx context.Context) error {
 	place := func(name, url, bucket string) replication.Location {
 		if bucket == "" {
-			return replication.Location{Name: name, Settings: replication.Settings{Dir: url}}
+			return replication.Location{Name: name, Dir: url}
 		}
-		return replication.Location{Name: name, Settings: replication.Settings{S3: store.S3{Endpoint: url, Bucket: bucket, CredentialsFile: flag.Arg(5)}}}
+		return replication.Location{Name: name, S3: store.S3{Endpoint: url, Bucket: bucket, CredentialsFile: flag.Arg(5)}}
 	}
 	d := replication.Dataset{
 		Name: "all", Source: place("source", flag.Arg(1), flag.Arg(2)), Targets: []replication.Location{place("target", flag.Arg(3), flag.Arg(4))},

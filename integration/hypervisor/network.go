@@ -128,7 +128,7 @@ func sendTap(c *net.UnixConn) error {
 		return fmt.Errorf("bridge %s: %w", name[:n], err)
 	}
 	tap := &netlink.Tuntap{
-		LinkAttrs: netlink.LinkAttrs{Name: "tap%d"}, Mode: netlink.TUNTAP_MODE_TAP, NonPersist: true, Queues: 1,
+		Name: "tap%d", Mode: netlink.TUNTAP_MODE_TAP, NonPersist: true, Queues: 1,
 		Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
 	}
 	if err := netlink.LinkAdd(tap); err != nil {

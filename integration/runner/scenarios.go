@@ -73,7 +73,7 @@ func variants(tests []marked) (all []scenario) {
 		}
 	}
 	for _, pkg := range slices.Sorted(maps.Keys(raced)) {
-		add("real peers and the race detector", scenario{build: build{race: true}}, 1, pkg, anyOf(raced[pkg]))
+		add("real peers and the race detector", scenario{race: true}, 1, pkg, anyOf(raced[pkg]))
 	}
 	return all
 }
@@ -90,7 +90,7 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 	}
 	all := variants(tests)
 	for _, m := range inTier(tests, tier.Soaking) {
-		s := scenario{name: m.name(), build: build{pkg: m.pkg}, tests: exactly(m.test), tier: tier.Soaking}
+		s := scenario{name: m.name(), pkg: m.pkg, tests: exactly(m.test), tier: tier.Soaking}
 		s.usual, s.seeded, s.alone, s.peer = m.Duration, m.Seeded, m.Alone, m.Peer
 		all = append(all, s)
 	}
@@ -113,7 +113,7 @@ func (r *runner) scenarios(ctx context.Context) ([]scenario, error) {
 func (r *runner) variedPackages(sources map[string]source) (packages []string) {
 	var assumed []marked // only the listing can tell which packages have system tests
 	for pkg := range sources {
-		assumed = append(assumed, marked{pkg: pkg, Mark: tier.Mark{Tiers: []tier.Name{tier.SystemTesting}}})
+		assumed = append(assumed, marked{pkg: pkg, Tiers: []tier.Name{tier.SystemTesting}})
 	}
 	for _, s := range variants(assumed) {
 		if r.only.MatchString(s.name) {
@@ -129,7 +129,7 @@ const fuzzTime = 20 * time.Second
 // fuzzer returns the scenario that runs a fuzzer for a time.
 func fuzzer(pkg, name string, length time.Duration) scenario {
 	return scenario{
-		name: pkg + " " + name, build: build{pkg: pkg, fuzz: true}, tests: "^$", tier: tier.Soaking,
+		name: pkg + " " + name, pkg: pkg, fuzz: true, tests: "^$", tier: tier.Soaking,
 		usual: length, limit: timeLimit(length),
 		// An interrupt ends it cleanly. With -test.fuzztime, go test may report its own deadline as a finding.
 		wrapper: []string{"timeout", "--foreground", "--preserve-status", "--signal=INT", "--kill-after=2m", fmt.Sprint(length.Seconds())},

@@ -76,7 +76,7 @@ var alterations = []struct {
 
 	{"quiet", "a refused switchover suggested a failover", judge.AdviceRescue, refusal(`if the primary is lost, run pharos failover to-remote --reason "CHG-1"`)},
 	{"quiet", "the operator had to start a failover", judge.AdviceRescue, func(r *judge.Record) {
-		r.Commands = []judge.Command{{Period: judge.Period{From: r.Morning.At, To: r.Morning.At}, Text: "pharos failover to-remote --reason x"}}
+		r.Commands = []judge.Command{{From: r.Morning.At, To: r.Morning.At, Text: "pharos failover to-remote --reason x"}}
 	}},
 	{"quiet", "an error suggested a loss", judge.AdviceLoss, refusal("To accept this loss: " + acceptLoss)},
 	{"quiet", "the status suggested a loss", judge.AdviceLoss, eachView(func(v *judge.View) { v.Summary.Problems = []summary.Problem{{Command: acceptLoss}} })},
@@ -86,7 +86,7 @@ var alterations = []struct {
 		r.Notifications = []alert.Event{{State: alert.Raised, Code: policy.AlarmRPOMissed, Cause: "database/shopdb/remote", At: r.Morning.At}}
 	}},
 	{"quiet", "the webhook got a new alarm 56 s after a repair", judge.NotifiedLate, func(r *judge.Record) {
-		r.Healthy = []judge.Healthy{{Period: judge.Period{From: r.Morning.At.Add(-56 * time.Second), To: r.Morning.At}, Repaired: true}}
+		r.Healthy = []judge.Healthy{{From: r.Morning.At.Add(-56 * time.Second), To: r.Morning.At, Repaired: true}}
 		r.Notifications = []alert.Event{{State: alert.Raised, Code: policy.AlarmLagUnknown, At: r.Morning.At}}
 	}},
 	{"quiet", "the webhook got an alarm without a failure", judge.NotifiedLate, func(r *judge.Record) {
@@ -177,7 +177,7 @@ func testAlterations(t *testing.T, night string, record *judge.Record) {
 // refusal adds a switchover that fails with a text.
 func refusal(text string) func(*judge.Record) {
 	return func(r *judge.Record) {
-		r.Attempts = []judge.Command{{Period: judge.Period{From: r.Morning.At, To: r.Morning.At}, Text: "pharos switchover to-remote", Exit: 1, Stderr: text}}
+		r.Attempts = []judge.Command{{From: r.Morning.At, To: r.Morning.At, Text: "pharos switchover to-remote", Exit: 1, Stderr: text}}
 	}
 }
 

@@ -194,7 +194,7 @@ func (w *witness) deleteOrders() error {
 	}
 	now := time.Now()
 	w.with(func(r *judge.Record) {
-		r.Mistakes = append(r.Mistakes, judge.Mistake{Period: judge.Period{From: now, To: now.Add(time.Hour)}, RestoredTo: now})
+		r.Mistakes = append(r.Mistakes, judge.Mistake{From: now, To: now.Add(time.Hour), RestoredTo: now})
 	})
 	all, err := w.customer.list(v)
 	if len(all) < 5 {

@@ -52,7 +52,7 @@ func newNight(t lab.TB, e engine, seed uint64, v variant) *night {
 	d.must(n.operate(testkit.Timeout, n.ready)) // the application may have started at city-b first
 	n.begun.Store(true)
 	time.Sleep(time.Second) // the first failure meets the full load
-	n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}}
+	n.healthy = judge.Healthy{From: time.Now()}
 	n.with(func(r *judge.Record) { // the night begins now
 		r.Views, r.Notifications = nil, nil
 		r.Orders = slices.DeleteFunc(r.Orders, func(o judge.Order) bool { return o.Error != "" })
@@ -107,7 +107,7 @@ func (n *night) change(s judge.Step, do func() error) error {
 
 func (n *night) beginHealthy() {
 	if n.faults.none() {
-		n.healthy = judge.Healthy{Period: judge.Period{From: time.Now()}, Repaired: true}
+		n.healthy = judge.Healthy{From: time.Now(), Repaired: true}
 	}
 }
 

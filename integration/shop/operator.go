@@ -97,7 +97,7 @@ func (o *operator) repairTable(statement string) {
 		if !o.phone.acceptsWrites(s.name) {
 			continue
 		}
-		c := judge.Command{Period: judge.Period{From: time.Now()}, Node: s.name, Text: "mariadb -e '" + statement + "'"}
+		c := judge.Command{From: time.Now(), Node: s.name, Text: "mariadb -e '" + statement + "'"}
 		out, err := run(s.database, c.Text)
 		c.Stdout = out
 		if err != nil {
@@ -159,7 +159,7 @@ func (o *operator) followError(c judge.Command, chain int) {
 
 // run runs a command on the host of a node, and answers its questions.
 func (o *operator) run(node, command string) judge.Command {
-	c := judge.Command{Period: judge.Period{From: time.Now()}, Node: node, Text: command}
+	c := judge.Command{From: time.Now(), Node: node, Text: command}
 	s, err := o.site(node)
 	if err == nil {
 		err = o.converse(s, &c)

@@ -57,7 +57,7 @@ done
 func newReader(t *testing.T, topology lab.Topology) *reader {
 	t.Helper()
 	topology.Bare = true
-	d := &deployment{t: t, engine: postgresql.installed(t), lab: lab.New(t, topology), variant: variant{app: &ownShop}}
+	d := &deployment{t: t, engine: postgresql.installed(t), lab: lab.New(t, topology), app: &ownShop}
 	for _, spec := range topology.Sites {
 		host := d.lab.Site(spec.Name).AddMachine("host-"+spec.Name, 5)
 		d.sites = append(d.sites, &site{name: spec.Name, node: spec.Name, edge: host, database: host})

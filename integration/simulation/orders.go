@@ -98,9 +98,8 @@ func (w *World) doOrder(a Action) {
 	}
 	preview, err := n.State.PreviewOrder(o, n.time())
 	if err != nil {
-		var refusal *policy.Refusal
 		w.say("%s refuses: %v", n.id, err)
-		if errors.As(err, &refusal) {
+		if _, ok := errors.AsType[*policy.Refusal](err); ok {
 			w.check.count.Refused++
 		}
 		return

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -59,9 +60,9 @@ func RecordStalls(ctx context.Context, path string) error {
 func stalled(record string, from, to time.Time) (sum time.Duration) {
 	lines := strings.Split(record, "\n")
 	end := to.UnixNano()
-	for i := len(lines) - 1; i >= 0; i-- { // the lines are in the order of their ends
+	for _, line := range slices.Backward(lines) { // the lines are in the order of their ends
 		var first, last int64
-		if _, err := fmt.Sscan(lines[i], &first, &last); err != nil {
+		if _, err := fmt.Sscan(line, &first, &last); err != nil {
 			continue
 		}
 		if first, last = max(first, from.UnixNano()), min(last, end); first < last {

@@ -9,7 +9,7 @@ import (
 )
 
 func (b *recorded) Replication(context.Context) ([]replication.Status, error) {
-	return []replication.Status{{Dataset: "photos", Target: "remote", State: replication.State{Condition: replication.InSync}}}, b.note("replication")
+	return []replication.Status{{Dataset: "photos", Target: "remote", Condition: replication.InSync}}, b.note("replication")
 }
 
 func (b *recorded) OrderReplication(_ context.Context, dataset string, o ReplicationOrder, author string) (map[string]uint64, error) {

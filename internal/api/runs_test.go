@@ -5,15 +5,14 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/plan"
-	"github.com/scloudstack/pharos/replication"
 )
 
 func TestTimeLeftGrowsWithTheData(t *testing.T) {
 	now := time.Date(2026, 12, 17, 12, 0, 0, 0, time.UTC)
 	restore := func(id string, size int64) plan.Run {
 		return plan.Run{
-			ID: id, Request: plan.Request{Kind: plan.Failover, Dataset: "uploads"}, State: plan.Running, Step: plan.StepSync,
-			Sequence: []plan.Step{plan.StepSync, plan.StepPromote}, Restores: []plan.Restore{{Choice: replication.Choice{Size: size}}},
+			ID: id, Kind: plan.Failover, Dataset: "uploads", State: plan.Running, Step: plan.StepSync,
+			Sequence: []plan.Step{plan.StepSync, plan.StepPromote}, Restores: []plan.Restore{{Size: size}},
 		}
 	}
 	earlier := restore("uploads-1", 1e9)

@@ -55,7 +55,7 @@ func (s *Server) ExpiryAlarms(now time.Time) []policy.AlarmStatus {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmTokenExpiring, Severity: policy.Warning, Cause: "token/" + t.name, Shared: true, Since: since,
-			Fault:  policy.Fault{Title: fmt.Sprintf("the token %s (%s) expires at %s", t.name, t.role, t.expiryText())},
+			Title:  fmt.Sprintf("the token %s (%s) expires at %s", t.name, t.role, t.expiryText()),
 			Remedy: "replace or remove its line in api.tokens_file on every node, and run 'pharos reload' there",
 		}
 		if !now.Before(t.expires) {

@@ -16,7 +16,7 @@ func (g *Guard) Alarms(now time.Time) []policy.AlarmStatus {
 	defer g.mu.Unlock()
 	a := policy.AlarmStatus{
 		Code: policy.AlarmClockSkew, Severity: policy.Warning, Cause: "clock",
-		Fault:   policy.Fault{Title: "nothing expires or is deleted by age"},
+		Title:   "nothing expires or is deleted by age",
 		Command: "timedatectl status",
 	}
 	resumes := func(at time.Time) string {

@@ -202,7 +202,7 @@ func (r *settingsReader) bgpPeerList(n *yamlNode, asn uint32, used, ofNode bool)
 }
 
 func (r *settingsReader) bgpPeer(n *yamlNode, used bool) BGPPeer {
-	p := BGPPeer{Peer: bgp.Peer{BFD: defaultBFDInterval}}
+	p := BGPPeer{BFD: defaultBFDInterval}
 	r.object(n, "bgp.sites.NAME.peers",
 		required("address", r.address(&p.Address)),
 		required("asn", r.asn(&p.ASN)),

@@ -49,7 +49,7 @@ func newLoader(opt Options) *loader {
 	if opt.Hostname == "" {
 		opt.Hostname, _ = os.Hostname() // without it, the node needs another source of its name
 	}
-	return &loader{decoder: decoder{keys: make(map[string]bool), affected: make(map[finding][]string)}, opt: opt}
+	return &loader{keys: make(map[string]bool), affected: make(map[finding][]string), opt: opt}
 }
 
 // loader reads the files of a configuration.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -84,11 +85,11 @@ func (n *yamlNode) path() string {
 		names = append(names, m.name)
 	}
 	var b strings.Builder
-	for i := len(names) - 1; i >= 0; i-- {
-		if b.Len() > 0 && !strings.HasPrefix(names[i], "[") {
+	for _, name := range slices.Backward(names) {
+		if b.Len() > 0 && !strings.HasPrefix(name, "[") {
 			b.WriteByte('.')
 		}
-		b.WriteString(names[i])
+		b.WriteString(name)
 	}
 	return b.String()
 }

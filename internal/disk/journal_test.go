@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -79,7 +80,7 @@ func TestDamageToEveryByte(t *testing.T) {
 			}
 		}
 	}
-	for at := len(text) - 1; at >= 0; at-- {
+	for at := range slices.Backward(text) {
 		must(t, j.file.Truncate(int64(at)))
 		check("truncation", at)
 	}

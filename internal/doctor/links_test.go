@@ -16,7 +16,7 @@ func TestRefusedLinksAreFailures(t *testing.T) {
 	s := &config.Settings{}
 	s.Node.Name, s.Node.Site, s.Node.Roles.Replicate = "a", "city", true
 	at := func(name, dir string) replication.Location {
-		return replication.Location{Name: name, Settings: replication.Settings{Site: "city", Node: "a", Dir: dir}}
+		return replication.Location{Name: name, Site: "city", Node: "a", Dir: dir}
 	}
 	s.Replication = replication.Config{Node: "a", Site: "city", Nodes: []replication.Node{{Name: "a", Site: "city"}}, Datasets: []replication.Dataset{{
 		Name: "uploads", Source: at("", source), Targets: []replication.Location{at("vault", t.TempDir())},

@@ -243,7 +243,7 @@ func (c *agingCluster) switchOver(day int) string {
 	n, ctx := c.nodes[0], c.t.Context()
 	c.pass(1)
 	r := plan.Run{
-		ID: fmt.Sprintf("to-remote-%04d", day), Request: plan.Request{Plan: "to-remote", Kind: plan.Switchover}, Author: "ann", Owner: "a1",
+		ID: fmt.Sprintf("to-remote-%04d", day), Plan: "to-remote", Kind: plan.Switchover, Author: "ann", Owner: "a1",
 		From: []policy.SiteID{"city-a", "city-b"}, To: "remote", State: plan.Done, Started: time.Now(), Ended: time.Now(),
 		Sequence: []plan.Step{plan.StepCheck, plan.StepStart, plan.StepFence, plan.StepSync, plan.StepPromote, plan.StepVerify, plan.StepRedirect, plan.StepProtect},
 	}

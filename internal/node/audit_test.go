@@ -12,7 +12,7 @@ import (
 
 // Unknown kinds and nodes are errors. Those of former nodes and releases on record are known.
 func TestUnknownAuditQuery(t *testing.T) {
-	all := []cluster.Listed{{Chain: "old/1f", Record: cluster.Record{What: "plan"}}}
+	all := []cluster.Listed{{Chain: "old/1f", What: "plan"}}
 	nodes := []config.Node{{Name: "edge-b"}, {Name: "edge-a"}}
 	for _, tt := range []struct {
 		q    api.AuditQuery

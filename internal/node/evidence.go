@@ -38,7 +38,7 @@ func (n *Node) RunEvidence(ctx context.Context, run string) (api.RunEvidence, er
 	if len(entries) == 0 {
 		return api.RunEvidence{}, api.ErrNotFound.Errorf("there is no run %s: see pharos plan list", run)
 	}
-	e := api.RunEvidence{Evidence: runreport.Evidence{Cluster: set.Policy.Cluster, Entries: entries, Group: group}}
+	e := api.RunEvidence{Cluster: set.Policy.Cluster, Entries: entries, Group: group}
 	if err := e.Check(Signers(e.Cluster, set.Nodes)); err != nil {
 		e.Warning = err.Error()
 	}

@@ -164,7 +164,7 @@ func TestReportsNeedTheRole(t *testing.T) {
 	if len(got["all"].Parts) != 6 || len(got["dns"].Parts) != 0 || len(got["dns"].Alarms) != 3 {
 		t.Errorf("found %+v and %+v, expected all sections and none", got["all"], got["dns"])
 	}
-	want := report{Format: 1, Alarms: []policy.AlarmStatus{{Cause: "zone/x", Fault: policy.Fault{Title: `broken\u000a`}, Command: "pharos status"}}}
+	want := report{Format: 1, Alarms: []policy.AlarmStatus{{Cause: "zone/x", Title: `broken\u000a`, Command: "pharos status"}}}
 	if diff := cmp.Diff(want, got["dmz"].report); diff != "" {
 		t.Errorf("report of the exposed node (-want +got):\n%s", diff)
 	}

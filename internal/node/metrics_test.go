@@ -216,10 +216,10 @@ func TestPlanMetrics(t *testing.T) {
 		{Name: "busy", Checked: now},
 	}
 	runs := []plan.Run{
-		{Request: plan.Request{Plan: "ready", Kind: plan.Switchover}, State: plan.Done, Blocked: now.Add(-3 * time.Second), Moved: now, Ended: now},
-		{Request: plan.Request{Plan: "ready", Kind: plan.Failback}, State: plan.Rejected, Ended: now.Add(time.Second)},
-		{Request: plan.Request{Plan: "failing", Kind: plan.Failover}, State: plan.Partial, Moved: now, Ended: now},
-		{ID: "1", Request: plan.Request{Plan: "busy", Kind: plan.Failover}, State: plan.Paused},
+		{Plan: "ready", Kind: plan.Switchover, State: plan.Done, Blocked: now.Add(-3 * time.Second), Moved: now, Ended: now},
+		{Plan: "ready", Kind: plan.Failback, State: plan.Rejected, Ended: now.Add(time.Second)},
+		{Plan: "failing", Kind: plan.Failover, State: plan.Partial, Moved: now, Ended: now},
+		{ID: "1", Plan: "busy", Kind: plan.Failover, State: plan.Paused},
 	}
 	want := map[string]float64{
 		"plan_ready ready": 1, "plan_ready failing": 0, "plan_rto_goal_seconds ready": 60, "plan_last_outage_seconds ready": 3,

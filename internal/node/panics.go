@@ -64,10 +64,8 @@ func panicAlarm(part string, p supervise.Panics) []policy.AlarmStatus {
 	}
 	a := policy.AlarmStatus{
 		Code: policy.AlarmPanic, Severity: policy.Warning, Cause: "panic/" + part, Since: withSkew(p.Last),
-		Fault: policy.Fault{
-			Title: "the part " + part + " had an internal error (panic)",
-			Error: p.Value,
-		},
+		Title:  "the part " + part + " had an internal error (panic)",
+		Error:  p.Value,
 		Remedy: "the node recovers by itself; report this bug with the stack trace in the node's log",
 	}
 	if advice := stalledWork[part]; advice != "" && p.Series >= stallingPanics {

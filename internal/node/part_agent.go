@@ -35,7 +35,7 @@ func (n *Node) agentPart(b *builder) (part, error) {
 	p.alarms = func() []policy.AlarmStatus {
 		return failing.alarm(policy.AlarmStatus{
 			Code: policy.AlarmAgentFailing, Severity: policy.Warning, Cause: "agent",
-			Fault:  policy.Fault{Title: "HAProxy can't follow the answers of this node"},
+			Title:  "HAProxy can't follow the answers of this node",
 			Remedy: retryAdvice,
 		})
 	}

@@ -44,7 +44,7 @@ func (n *Node) apiPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return slices.Concat(panicAlarm("api", server.Panics()), server.ExpiryAlarms(clock()), incomplete.alarm(policy.AlarmStatus{
 				Code: policy.AlarmAPIFailing, Severity: policy.Warning, Cause: "api",
-				Fault:  policy.Fault{Title: "the API is not completely available"},
+				Title:  "the API is not completely available",
 				Remedy: retryAdvice,
 			}))
 		},

@@ -179,7 +179,7 @@ func (a *announcer) formerChecks(next []config.VIP) map[netip.Addr]localCheck {
 	former, stays := map[netip.Addr]localCheck{}, map[policy.TargetID]bool{}
 	for _, v := range next {
 		if _, known := a.services[v.Address]; known {
-			former[v.Address] = localCheck{LocalCheck: decide.LocalCheck{Health: policy.Up}}
+			former[v.Address] = localCheck{Health: policy.Up}
 		}
 		for _, c := range v.Checks {
 			stays[c.ID] = true

@@ -28,7 +28,7 @@ func TestLocalCheckNeedsTheVIP(t *testing.T) {
 		{"127.0.0.77", 1, policy.Unknown}, // it may have been added during the check
 		{"127.0.0.77", 2, policy.Up},
 	} {
-		c := &localCheck{LocalCheck: decide.LocalCheck{Fall: 1, Rise: 1}, vip: netip.MustParseAddr(tc.vip)}
+		c := &localCheck{Fall: 1, Rise: 1, vip: netip.MustParseAddr(tc.vip)}
 		a := &announcer{changed: make(chan struct{}, 1), checks: map[policy.TargetID]*localCheck{"http": c}}
 		for range tc.results {
 			a.count(policy.Observation{Target: "http", Outcome: policy.Success})

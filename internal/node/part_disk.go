@@ -29,7 +29,7 @@ func (n *Node) diskAlarms() []policy.AlarmStatus {
 		}
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmDiskFailing, Severity: policy.Warning, Cause: "disk", Since: since,
-			Fault:  policy.Fault{Title: title, Error: err.Error()},
+			Title: title, Error: err.Error(),
 			Remedy: "repair the data folder; the node tries again every few seconds",
 		})
 	}

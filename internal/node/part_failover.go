@@ -186,7 +186,7 @@ func (p *promoter) alarms() []policy.AlarmStatus {
 	p.disk.set(err)
 	return p.disk.alarm(policy.AlarmStatus{
 		Code: policy.AlarmVoterFailing, Severity: policy.Warning, Cause: "voter",
-		Fault:  policy.Fault{Title: "the node can't vote on the failover of databases"},
+		Title:  "the node can't vote on the failover of databases",
 		Remedy: retryAdvice,
 	})
 }

@@ -23,7 +23,7 @@ func (n *Node) filesPart(*builder) (part, error) {
 				if p.missing != nil {
 					all = append(all, p.missing.alarm(policy.AlarmStatus{
 						Code: policy.AlarmFileMissing, Severity: policy.Warning, Cause: "files/" + p.name,
-						Fault:  policy.Fault{Title: "started without a file"},
+						Title:  "started without a file",
 						Remedy: "make the file valid, and readable for the user of the service (no reload needed)",
 					})...)
 				}

@@ -110,7 +110,7 @@ func (g *gossip) alarms() []policy.AlarmStatus {
 	}
 	return g.fault.alarm(policy.AlarmStatus{
 		Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: "gossip",
-		Fault:  policy.Fault{Title: "no other node is reachable"},
+		Title:  "no other node is reachable",
 		Remedy: next,
 	})
 }

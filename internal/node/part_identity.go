@@ -43,7 +43,7 @@ func (n *Node) identityPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return c.fault.alarm(policy.AlarmStatus{
 				Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity",
-				Fault:  policy.Fault{Title: "the other nodes reject its messages"},
+				Title:  "the other nodes reject its messages",
 				Remedy: c.remedy(),
 			})
 		},

@@ -280,7 +280,7 @@ func (l *links) alarms() []policy.AlarmStatus {
 	v := l.view(clock())
 	own := l.fault.alarm(policy.AlarmStatus{
 		Code: policy.AlarmLinksNotMeasured, Severity: policy.Warning, Cause: "links",
-		Fault:  policy.Fault{Title: "can't measure the links of this site"},
+		Title:  "can't measure the links of this site",
 		Remedy: retryAdvice,
 	})
 	return append(own, link.Alarms(v.measured(), v.settings.Policy.VoteTTL, v.now)...)

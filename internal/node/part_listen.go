@@ -91,11 +91,9 @@ func missingAddresses(set *config.Settings) map[netip.Addr]policy.AlarmStatus {
 			if !onHost(l.Addr()) {
 				missing[l.Addr()] = policy.AlarmStatus{
 					Code: policy.AlarmAddressMissing, Severity: policy.Warning, Cause: "listen/" + l.Addr().String(), Since: clock(),
-					Fault: policy.Fault{
-						Title:  fmt.Sprintf("%s: this host does not have the address %s", key, l.Addr()),
-						Effect: effect + " there",
-						Detail: "it has " + hostAddresses(l.Addr().Is4()),
-					},
+					Title:  fmt.Sprintf("%s: this host does not have the address %s", key, l.Addr()),
+					Effect: effect + " there",
+					Detail: "it has " + hostAddresses(l.Addr().Is4()),
 					Remedy: "add the address to an interface (no restart needed), or correct the configuration and run pharos reload",
 				}
 			}

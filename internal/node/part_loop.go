@@ -119,7 +119,7 @@ func (f *findings) alarms() []policy.AlarmStatus {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmEntriesInvalid, Severity: policy.Warning, Cause: cause, Shared: true, Peer: found.Node, Since: found.since,
-			Fault:   policy.Fault{Title: found.Title, Reason: found.Detail},
+			Title: found.Title, Reason: found.Detail,
 			Command: "pharos audit verify",
 		}
 		if rejectsMessage(found.Note) {

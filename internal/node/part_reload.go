@@ -110,10 +110,8 @@ func (n *Node) configAlarms() []policy.AlarmStatus {
 	if f := s.failure; f != nil {
 		a := policy.AlarmStatus{
 			Code: policy.AlarmConfigRejected, Severity: policy.Warning, Cause: "reload", Since: f.At,
-			Fault: policy.Fault{
-				Title:  "the configuration on disk was rejected",
-				Effect: "the previous one stays in use",
-			},
+			Title:   "the configuration on disk was rejected",
+			Effect:  "the previous one stays in use",
 			Remedy:  "correct it, then run pharos reload",
 			Command: "pharos check",
 		}
@@ -125,17 +123,15 @@ func (n *Node) configAlarms() []policy.AlarmStatus {
 	if !s.confirmBy.IsZero() {
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmConfigUnconfirmed, Severity: policy.Warning, Cause: "unconfirmed", Since: s.running.loaded,
-			Fault:   policy.Fault{Title: "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed"},
+			Title:   "the previous configuration returns at " + s.confirmBy.Format(time.RFC3339) + " unless this one is confirmed",
 			Command: "pharos reload confirm",
 		})
 	}
 	if !s.rolledBack.IsZero() {
 		all = append(all, policy.AlarmStatus{
 			Code: policy.AlarmConfigRolledBack, Severity: policy.Warning, Cause: "went-back", Since: s.rolledBack,
-			Fault: policy.Fault{
-				Title:  "the configuration on disk was rejected or not confirmed",
-				Effect: "the previous one is in use, also after a restart",
-			},
+			Title:   "the configuration on disk was rejected or not confirmed",
+			Effect:  "the previous one is in use, also after a restart",
 			Remedy:  "correct it if necessary, then run pharos reload",
 			Command: "pharos check --diff",
 		})

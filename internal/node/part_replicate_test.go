@@ -24,7 +24,7 @@ func TestAlarmsOfLostOwner(t *testing.T) {
 	n := &Node{replicator: r}
 	last := []replication.Status{{
 		Dataset: "photos", Target: "remote", Lease: "remote", Owner: "a", Goal: 30 * time.Minute, Read: now,
-		State: replication.State{Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute)},
+		Condition: replication.InSync, CompleteTo: now.Add(-40 * time.Minute),
 	}}
 	text, err := json.Marshal(last)
 	if err != nil {

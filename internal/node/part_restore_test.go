@@ -7,7 +7,6 @@ import (
 
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
-	"github.com/scloudstack/pharos/replication"
 )
 
 func TestRestoreTasks(t *testing.T) {
@@ -16,7 +15,7 @@ func TestRestoreTasks(t *testing.T) {
 		return plan.Run{
 			ID: id, Owner: owner, State: plan.Running, Promoting: time.Now(), Replaces: replaces,
 			Steps:    []plan.StepRecord{{Step: plan.StepCheck, Result: "ok"}, {Step: plan.StepPromote, Changed: true}},
-			Restores: []plan.Restore{{Choice: replication.Choice{Dataset: "files", Point: time.Now()}, Installed: installed}},
+			Restores: []plan.Restore{{Dataset: "files", Point: time.Now(), Installed: installed}},
 		}
 	}
 	runs := []plan.Run{

@@ -47,7 +47,7 @@ func (n *Node) storesPart(b *builder) (part, error) {
 		alarms: func() []policy.AlarmStatus {
 			return s.fault.alarm(policy.AlarmStatus{
 				Code: policy.AlarmStoresFailing, Severity: policy.Warning, Cause: "stores",
-				Fault:  policy.Fault{Title: "other nodes can't reach its directories"},
+				Title:  "other nodes can't reach its directories",
 				Remedy: retryAdvice,
 			})
 		},

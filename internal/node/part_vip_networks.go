@@ -61,10 +61,8 @@ func (n *Node) vipNetworksPart(b *builder) (part, error) {
 			if o.arp {
 				list = append(list, policy.AlarmStatus{
 					Code: policy.AlarmVIPAnswersARP, Severity: policy.Warning, Cause: "arp/" + o.vip.String(),
-					Fault: policy.Fault{
-						Title:  o.String(),
-						Effect: "this host answers ARP for it, so clients there ignore drains and failed checks",
-					},
+					Title:  o.String(),
+					Effect: "this host answers ARP for it, so clients there ignore drains and failed checks",
 					Remedy: vipNetworksAdvice,
 				})
 			}

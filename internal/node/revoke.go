@@ -71,8 +71,8 @@ func (n *Node) previewRevoke(ctx context.Context, o policy.Order, since time.Tim
 			preview.Warnings = append(preview.Warnings, fmt.Sprintf("the current key of %s stays valid: %s", o.Key, PublicText(m.PublicKey)))
 		}
 		return api.RevokeResult{
-			OrderResult: api.OrderResult{Preview: preview, Author: o.Author},
-			Discarded:   revokedEntries(effect.Discarded), Kept: revokedEntries(effect.Kept),
+			Preview: preview, Author: o.Author,
+			Discarded: revokedEntries(effect.Discarded), Kept: revokedEntries(effect.Kept),
 		}
 	})
 	return result, cmp.Or(err, rejected)

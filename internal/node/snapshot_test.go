@@ -2,6 +2,7 @@ package node
 
 import (
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
@@ -72,9 +73,7 @@ func TestSnapshotReadsLikeTheDisk(t *testing.T) {
 		t.Error("a file that is not there opens")
 	}
 	other := snapshot{}
-	for name, text := range s {
-		other[name] = text
-	}
+	maps.Copy(other, s)
 	if s.digest() != other.digest() {
 		t.Error("the digest of equal copies differs")
 	}

@@ -46,7 +46,7 @@ func TestOneEventForOneCause(t *testing.T) {
 	g.state.Reported = records{"move/shop": {Since: noon}, "move/api": {Since: noon}, "move/mail": {Since: noon}}
 	observe(0, noon.Add(-time.Hour), summary.Reachable)
 	for s := range 10 {
-		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Cause: "site/city-a", Site: "city-a", Fault: policy.Fault{Title: "city-a is down"}})
+		observe(time.Duration(s+1)*time.Second, noon.Add(time.Second), summary.Unreachable, summary.Problem{Cause: "site/city-a", Site: "city-a", Title: "city-a is down"})
 	}
 	observe(10*time.Second, noon.Add(time.Second), summary.SiteLost)
 	observe(11*time.Second, noon.Add(time.Second), summary.Reachable)
@@ -132,7 +132,7 @@ func TestEndOfAnOutage(t *testing.T) {
 	var saved []byte
 	for s := range 180 {
 		view := summary.Summary{Now: noon.Add(time.Duration(s) * time.Second)}
-		outage := summary.Problem{Code: policy.AlarmServiceDown, Cause: "down", Since: noon, Fault: policy.Fault{Title: "All 2 services are down"}}
+		outage := summary.Problem{Code: policy.AlarmServiceDown, Cause: "down", Since: noon, Title: "All 2 services are down"}
 		for i, name := range []string{"api", "shop"} {
 			cell := summary.Cell{Answered: true, State: summary.Up}
 			switch {

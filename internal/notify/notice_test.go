@@ -38,7 +38,7 @@ func TestFailoversAreToldWithTheirSite(t *testing.T) {
 	promote := func(w *world) {
 		w.notices = []Notice{{Cause: "promotion/orders", Title: "orders failed over", Left: "a", Since: time.Now(), Learned: time.Now()}}
 	}
-	site := summary.Problem{Cause: "site/a", Site: "a", Stage: 2, Fault: policy.Fault{Title: "a is down"}}
+	site := summary.Problem{Cause: "site/a", Site: "a", Stage: 2, Title: "a is down"}
 	inWorld(t, func(w *world) {
 		promote(w)
 		w.decision.Services = []policy.ServiceStatus{

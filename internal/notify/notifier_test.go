@@ -132,7 +132,7 @@ func (w *world) has(problems ...summary.Problem) { w.view.Problems = problems }
 
 // outage returns the problem of services that are down.
 func outage(services ...string) summary.Problem {
-	p := summary.Problem{Code: policy.AlarmServiceDown, Severity: policy.Critical, Cause: "down", Fault: policy.Fault{Title: "Services are down"}}
+	p := summary.Problem{Code: policy.AlarmServiceDown, Severity: policy.Critical, Cause: "down", Title: "Services are down"}
 	for _, name := range services {
 		p.Items = append(p.Items, summary.Item{Cause: "down/" + name, Name: name, Text: "503"})
 	}
@@ -141,7 +141,7 @@ func outage(services ...string) summary.Problem {
 
 var lossyLink = summary.Problem{
 	Code: policy.AlarmLinkDegraded, Severity: policy.Warning, Cause: "link/dwdm",
-	Fault:   policy.Fault{Title: "Link dwdm is degraded", Reason: "loss 1 %"},
+	Title: "Link dwdm is degraded", Reason: "loss 1 %",
 	Advice:  "Call the carrier.",
 	Command: "pharos links dwdm",
 }
@@ -410,7 +410,7 @@ func TestPollingDoesNotSpeedUpNotifier(t *testing.T) {
 func TestLostSiteIsOneNotification(t *testing.T) {
 	inWorld(t, func(w *world) {
 		alone, link := summary.Problem{Cause: "alone", Provisional: true}, summary.Problem{Cause: "link", Provisional: true}
-		site := summary.Problem{Cause: "site/a", Stage: 1, Provisional: true, Fault: policy.Fault{Title: "a is down"}}
+		site := summary.Problem{Cause: "site/a", Stage: 1, Provisional: true, Title: "a is down"}
 		w.has(link)
 		w.expect(12*time.Second, "raised link")
 		w.has(link, alone)

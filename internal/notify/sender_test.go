@@ -5,13 +5,12 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/internal/summary"
-	"github.com/scloudstack/pharos/policy"
 )
 
 // The sender of a failover is the only node of the site that the failover has left. If it is killed
 // before delivery, that site is down. The next node must still send the same event.
 func TestFailoverKeepsItsIDWhenItsSiteFailsLater(t *testing.T) {
-	site := summary.Problem{Cause: "site/city-a", Site: "city-a", Stage: 2, Fault: policy.Fault{Title: "city-a is down"}}
+	site := summary.Problem{Cause: "site/city-a", Site: "city-a", Stage: 2, Title: "city-a is down"}
 	for event, failOver := range map[string]func(*world){
 		"happened failover": func(w *world) { w.failOver("shop") },
 		"happened promotion/orders": func(w *world) {
@@ -53,7 +52,7 @@ func TestNextSenderTellsFailoverWithItsSite(t *testing.T) {
 		w.expect(2 * time.Second)
 		w.failOver("pay")
 		w.expect(3 * time.Second)
-		w.has(summary.Problem{Cause: "site/city-a", Site: "city-a", Stage: 2, Fault: policy.Fault{Title: "city-a is down"}})
+		w.has(summary.Problem{Cause: "site/city-a", Site: "city-a", Stage: 2, Title: "city-a is down"})
 		w.role.Sends = true
 		const want = "city-a is down. 2 services failed over from city-a to city-b: 503 (shop and pay)."
 		if e := w.expect(time.Minute, "raised site/city-a")[0]; e.Alarm != want {

@@ -18,7 +18,7 @@ import (
 func drill(weeks int, change func(*plan.Run)) record {
 	start := -float64(weeks) * 7 * 24 * 3600
 	r := plan.Run{
-		ID: fmt.Sprint("to-remote-", weeks), Request: plan.Request{Plan: "to-remote", Kind: plan.Drill}, Author: "schedule", Owner: "edge-r",
+		ID: fmt.Sprint("to-remote-", weeks), Plan: "to-remote", Kind: plan.Drill, Author: "schedule", Owner: "edge-r",
 		From: []policy.SiteID{"city-a"}, To: "remote", State: plan.Done, Started: at(start), Ended: at(start + 513), Outage: plan.Outage{Goal: time.Hour},
 		Steps: []plan.StepRecord{step(plan.StepVerify, start+460, start+511, "shop is healthy: 3 of 3 checks passed")},
 		Drill: &plan.DrillRecord{

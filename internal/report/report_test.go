@@ -114,9 +114,9 @@ func step(name plan.Step, from, to float64, evidence string) plan.StepRecord {
 func failover() plan.Run {
 	orders := plan.Instance{Object: "orders", Site: "city-a"}
 	return plan.Run{
-		ID: "to-remote-7f3a", Request: plan.Request{Plan: "to-remote", Kind: plan.Failover, Reason: "INC-12: fire in Zürich"},
-		RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}},
-		Author:    "alice", From: []policy.SiteID{"city-a", "city-b"}, To: "remote", Databases: []string{"orders"}, Datasets: []string{"photos"},
+		ID: "to-remote-7f3a", Plan: "to-remote", Kind: plan.Failover, Reason: "INC-12: fire in Zürich",
+		Services: []policy.ServiceID{"shop"},
+		Author:   "alice", From: []policy.SiteID{"city-a", "city-b"}, To: "remote", Databases: []string{"orders"}, Datasets: []string{"photos"},
 		State: plan.Done, Started: at(300), Ended: at(900), Blocked: at(330), Moved: at(335),
 		Outage: plan.Outage{Failed: at(8), Detected: at(14), TTL: 2 * time.Second, Goal: 15 * time.Minute},
 		Steps: []plan.StepRecord{
@@ -126,11 +126,12 @@ func failover() plan.Run {
 			step(plan.StepRedirect, 334, 335, "3 of 3 nodes answer shop with remote"),
 			step(plan.StepProtect, 335, 900, "orders, photos copied from remote"),
 		},
-		Confirmed: []plan.Confirmation{{Author: "cert:bob", At: at(329), Question: plan.Question{
+		Confirmed: []plan.Confirmation{{
+			Author: "cert:bob", At: at(329),
 			Losses:     []policy.Loss{policy.LossBetween("orders", at(6), at(8), 5*time.Second), policy.LossBetween("photos", at(-112), at(8), time.Minute)},
 			Statements: []plan.Statement{{Instance: orders}}, Lost: []policy.SiteID{"city-a"},
-		}}},
-		RealLosses: []plan.RealLoss{{Errant: plan.Errant{Instance: orders, Primary: "remote", Transactions: "0/4065A40 to 0/4065F00"}}},
+		}},
+		RealLosses: []plan.RealLoss{{Instance: orders, Primary: "remote", Transactions: "0/4065A40 to 0/4065F00"}},
 	}
 }
 
@@ -211,7 +212,7 @@ func repair() plan.Run {
 	r.Confirmed[0].Question = plan.Question{
 		Warnings: []string{"photos has only its latest state"}, Method: r.Method(),
 		Losses:     []policy.Loss{{Object: "orders", Condition: policy.LossEarlierTime, Since: r.At, Goal: time.Minute}},
-		Statements: []plan.Statement{{Instance: plan.Instance{Object: "orders", Site: "city-a"}, Role: "primary", Answer: "denied", Reopens: "repair-1"}},
+		Statements: []plan.Statement{{Object: "orders", Site: "city-a", Role: "primary", Answer: "denied", Reopens: "repair-1"}},
 	}
 	return r
 }
@@ -228,7 +229,7 @@ func withAllLosses(r *plan.Run) {
 		q.Losses = append(q.Losses, policy.Loss{Object: string(c), Condition: c, Since: at(0), Lag: time.Second, Goal: time.Minute, Sites: r.From[:1]})
 	}
 	r.Confirmed[0].Question, r.CaughtUp, r.Outage.Failed = q, []plan.Instance{{Object: "donated", Site: "city-b"}}, time.Time{}
-	r.RealLosses = []plan.RealLoss{{Errant: plan.Errant{Instance: r.CaughtUp[0], Primary: "remote"}}, {Errant: plan.Errant{Instance: r.CaughtUp[0]}, Error: "timeout"}}
+	r.RealLosses = []plan.RealLoss{{Instance: r.CaughtUp[0], Primary: "remote"}, {Instance: r.CaughtUp[0], Error: "timeout"}}
 }
 
 func TestPages(t *testing.T) {

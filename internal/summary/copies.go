@@ -18,7 +18,7 @@ func (v *view) returnsAfterCopies() (list []Problem) {
 		w := s.Waiting[i]
 		list = append(list, Problem{
 			Code: policy.AlarmReturnWaiting, Cause: fmt.Sprintf("return/%s/%s", w.Site, s.Service), Severity: policy.Warning,
-			Fault:   policy.Fault{Title: fmt.Sprintf("%s waits for a complete copy of %s to return to %s", s.Service, words.And(w.Datasets), w.Site)},
+			Title:   fmt.Sprintf("%s waits for a complete copy of %s to return to %s", s.Service, words.And(w.Datasets), w.Site),
 			Advice:  "It returns by itself once the copy is younger than its rpo, or than two intervals without that key.",
 			Command: "pharos replication status " + w.Datasets[0],
 		})

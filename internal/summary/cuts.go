@@ -90,7 +90,7 @@ func (v *view) cutProblems(reports []NodeReport) (list []Problem) {
 		}
 		p := Problem{
 			Code: policy.AlarmGossipFailing, Severity: policy.Warning, Cause: cause, Since: c.Since,
-			Fault:   policy.Fault{Title: c.Text()},
+			Title:   c.Text(),
 			Advice:  "Check the link and the firewalls between them.",
 			Command: "pharos cluster status",
 		}

@@ -34,7 +34,7 @@ func TestMarginHoldsForEachSite(t *testing.T) {
 	}
 	aLacksB, bLacksA := lacking("edge-a", "city-b"), lacking("edge-b", "city-a")
 	link := aLacksB
-	link.Faults = []policy.AlarmStatus{{Code: policy.AlarmLinkDown, Cause: "link/dwdm", Shared: true, Site: "city-b", Fault: policy.Fault{Title: "link dwdm is down"}}}
+	link.Faults = []policy.AlarmStatus{{Code: policy.AlarmLinkDown, Cause: "link/dwdm", Shared: true, Site: "city-b", Title: "link dwdm is down"}}
 	const oneWay = "city-a receives no votes from city-b"
 	for _, tc := range []struct {
 		name    string

@@ -11,7 +11,7 @@ import (
 // withFollower makes the first service follow a primary at city-a, without health checks.
 func withFollower(st policy.Status) policy.Status {
 	s := &st.Services[0]
-	s.Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
+	s.Follows = &policy.FollowStatus{Database: "orders", Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
 	for i := range s.Endpoints {
 		s.Endpoints[i].Targets, s.Endpoints[i].Eligible = nil, i == 0
 	}

@@ -15,7 +15,7 @@ func causes(s Summary) []string {
 }
 
 func warning(cause string, dependsOn ...policy.SiteID) policy.AlarmStatus {
-	return policy.AlarmStatus{Code: "test", Severity: policy.Warning, Cause: cause, Shared: true, Since: noon, DependsOn: dependsOn, Fault: policy.Fault{Title: cause + " fails"}}
+	return policy.AlarmStatus{Code: "test", Severity: policy.Warning, Cause: cause, Shared: true, Since: noon, DependsOn: dependsOn, Title: cause + " fails"}
 }
 
 func TestLostSiteExplainsItsEffects(t *testing.T) {

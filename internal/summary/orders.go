@@ -16,7 +16,7 @@ func (v *view) orderProblems() []Problem {
 	add := func(code policy.AlarmCode, kind policy.Kind, key, title, text string, next *policy.Order, since time.Time) {
 		list = append(list, Problem{
 			Code: code, Cause: policy.OrderCause(kind, key), Severity: policy.Warning, Since: since,
-			Fault:  policy.Fault{Title: title},
+			Title:  title,
 			Advice: text,
 			next:   next,
 		})
@@ -110,7 +110,7 @@ func (v *view) conflictProblems() []Problem {
 		}
 		list = append(list, Problem{
 			Code: policy.AlarmOrderConflict, Cause: key, Severity: policy.Warning, Since: c.Since,
-			Fault:  policy.Fault{Title: fmt.Sprintf("Two operators gave different orders for %s", object(c.Key))},
+			Title:  fmt.Sprintf("Two operators gave different orders for %s", object(c.Key)),
 			Advice: fmt.Sprintf("In force: %s. Give the replaced order again if it is needed.", c.Winner),
 			Items:  []Item{item},
 			next:   &policy.Order{Kind: policy.KindAck, Key: key},
@@ -125,7 +125,7 @@ func (v *view) nodeProblems() []Problem {
 	if !v.IsolatedSince.IsZero() && !v.allFail {
 		list = append(list, Problem{
 			Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(v.Node), Severity: policy.Warning, Since: v.IsolatedSince,
-			Fault:   policy.Fault{Title: fmt.Sprintf("All health checks of %s fail", v.Node)},
+			Title:   fmt.Sprintf("All health checks of %s fail", v.Node),
 			Advice:  "The fault is probably its own network. Its votes do not count until a check succeeds.",
 			Command: explain(v.services),
 		})
@@ -137,7 +137,7 @@ func (v *view) nodeProblems() []Problem {
 		if m.Isolated && !v.allFail {
 			list = append(list, Problem{
 				Code: policy.AlarmNodeIsolated, Cause: "isolated/" + string(m.Node), Severity: policy.Warning, Node: m.Node,
-				Fault:   policy.Fault{Title: fmt.Sprintf("All health checks of %s fail", m.Node)},
+				Title:   fmt.Sprintf("All health checks of %s fail", m.Node),
 				Advice:  "The fault is probably its own network. Its votes do not count until a check succeeds.",
 				Command: "pharos status",
 			})
@@ -149,7 +149,7 @@ func (v *view) nodeProblems() []Problem {
 			if !files.same {
 				list = append(list, Problem{
 					Code: policy.AlarmFilesDiffer, Cause: "differs/" + files.key, Severity: policy.Warning,
-					Fault:   policy.Fault{Title: fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name)},
+					Title:   fmt.Sprintf("%s and %s have different %s", v.Node, m.Node, files.name),
 					Advice:  "Copy the same files to every node, then reload.",
 					Command: "pharos reload",
 				})
@@ -180,7 +180,7 @@ func (v *view) differentAnswers() []Problem {
 	}
 	return []Problem{{
 		Code: policy.AlarmAnswersDiffer, Cause: "differs/answers", Severity: policy.Warning, Since: since,
-		Fault:   policy.Fault{Title: fmt.Sprintf("%s gives other answers than %s", v.Node, words.And(nodes))},
+		Title:   fmt.Sprintf("%s gives other answers than %s", v.Node, words.And(nodes)),
 		Advice:  "Compare the clocks, and the orders in 'pharos status' on these nodes. Give or clear an order again that only some of them have.",
 		Command: "pharos cluster status",
 	}}

@@ -239,10 +239,8 @@ func (v *view) lostQuorum() []Problem {
 	gone, since := v.unreachableSites()
 	p := Problem{
 		Code: policy.AlarmQuorumLost, Cause: "quorum", Severity: policy.Warning, Since: since, sites: gone,
-		Fault: policy.Fault{
-			Title:  "Quorum lost",
-			Reason: fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
-		},
+		Title:   "Quorum lost",
+		Reason:  fmt.Sprintf("%d of %d sites reachable", v.quorum.Have, v.quorum.Of),
 		Advice:  "Automatic failover is off and answers are frozen. Your orders work as usual.",
 		Command: "pharos cluster status",
 	}
@@ -276,7 +274,7 @@ func (v *view) waitingNodes() []Problem {
 		}
 		p := Problem{
 			Code: policy.AlarmNodeWaiting, Cause: "waiting/" + string(m.Node), Severity: policy.Warning, Since: m.Since, Node: m.Node,
-			Fault:   policy.Fault{Title: fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node)},
+			Title:   fmt.Sprintf("%s waits for peers and answers steered names with SERVFAIL", m.Node),
 			Command: "pharos status",
 		}
 		if m.Node == v.Node {
@@ -506,7 +504,7 @@ func (v *view) manualReturns() []Problem {
 		}
 		p := Problem{
 			Code: policy.AlarmReturnWaiting, Cause: "return/" + string(site.Site), Severity: policy.Warning,
-			Fault:  policy.Fault{Title: fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site)},
+			Title:  fmt.Sprintf("%s %s for your order to return to %s", words.Count(len(services), "service"), words.Plural(len(services), "waits", "wait"), site.Site),
 			Advice: "The endpoints are up again. They get no traffic until you return them.",
 			next:   &policy.Order{Kind: policy.KindReturn, Key: policy.AllServices, ReturnTo: site.Site},
 		}

@@ -32,7 +32,7 @@ func (v *view) keptRoutes() (list []Problem) {
 		}
 		list = append(list, Problem{
 			Code: policy.AlarmNodeIsolated, Cause: "unreachable/" + string(m.Node), Severity: policy.Warning, Since: since,
-			Fault:       policy.Fault{Title: fmt.Sprintf("%s %s, and may keep its routes", m.Node, state)},
+			Title:       fmt.Sprintf("%s %s, and may keep its routes", m.Node, state),
 			Advice:      "It can then drop clients of shared VIPs. If the routers still use it, drain it on that node, or shut down its BGP sessions on the routers.",
 			Command:     "pharos cluster status",
 			Provisional: true, // the other nodes of its site may follow
@@ -98,7 +98,7 @@ func (v *view) misrouted() (list []Problem) {
 	for _, m := range v.Misrouted {
 		list = append(list, Problem{
 			Code: policy.AlarmVIPLowPreference, Cause: fmt.Sprintf("misrouted/%s/%s/%s", m.Service, m.Node, m.VIP), Severity: policy.Warning,
-			Fault:       policy.Fault{Title: fmt.Sprintf("clients of %s can still reach %s", m.Service, m.Node), Reason: m.Reason},
+			Title: fmt.Sprintf("clients of %s can still reach %s", m.Service, m.Node), Reason: m.Reason,
 			Advice:      fmt.Sprintf("All services of %s use the same route. Drain that node once another serves them all, or give %s a VIP of its own.", m.VIP, m.Service),
 			Command:     "pharos bgp",
 			Node:        m.Node,

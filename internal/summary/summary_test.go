@@ -204,7 +204,7 @@ func TestNewKeyComesFirst(t *testing.T) {
 	st.Services[0].Names[0] = policy.NameStatus{Name: "s000.example.", Fail: true}
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
-	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity", Fault: policy.Fault{Title: "the other nodes reject its messages"}}}}})
+	s := New(st, []NodeReport{{Node: "edge-r", Faults: []policy.AlarmStatus{{Code: policy.AlarmKeyInvalid, Severity: policy.Critical, Cause: "identity", Title: "the other nodes reject its messages"}}}})
 	if s.Verdict.Cause != "edge-r/identity" || s.Problems[0].Cause != "edge-r/identity" {
 		t.Errorf("verdict %+v, problems %+v", s.Verdict, s.Problems)
 	}
@@ -371,10 +371,8 @@ func TestUnreachableBehindLink(t *testing.T) {
 	cutOff(&st, "city-a")
 	link := policy.AlarmStatus{
 		Cause: "link/dwdm", Shared: true, Site: "city-a", Stage: 2,
-		Fault: policy.Fault{
-			Title:  "link dwdm down",
-			Detail: "city-a is up, reachable from remote",
-		},
+		Title:   "link dwdm down",
+		Detail:  "city-a is up, reachable from remote",
 		Command: "pharos links dwdm",
 	}
 	p := New(st, []NodeReport{{Node: "edge-b", Faults: []policy.AlarmStatus{link}}}).Problems
@@ -421,7 +419,7 @@ func TestRejectedNodeIsNotLost(t *testing.T) {
 	cutOff(&st, "city-a")
 	cutOff(&st, "city-b")
 	st.HasQuorum = false
-	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected, Fault: policy.Fault{Title: "wrong key"}}}}
+	report := NodeReport{Node: "edge-r", Faults: []policy.AlarmStatus{{Cause: "entries/refused/edge-b", Peer: "edge-b", Code: policy.AlarmMessagesRejected, Title: "wrong key"}}}
 	if s := New(st, []NodeReport{report}); strings.Contains(commands(s), "site lost") || strings.Contains(commands(s), "failover") {
 		t.Errorf("commands:\n%s", commands(s))
 	}
@@ -518,7 +516,7 @@ func TestEveryProblemHasNextStep(t *testing.T) {
 
 // The next step against a fault of another node is run there.
 func TestFaultOfAnotherNode(t *testing.T) {
-	fault := []policy.AlarmStatus{{Cause: "reload", Fault: policy.Fault{Title: "the configuration was rejected"}, Remedy: "correct it", Command: "pharos check"}}
+	fault := []policy.AlarmStatus{{Cause: "reload", Title: "the configuration was rejected", Remedy: "correct it", Command: "pharos check"}}
 	for _, p := range New(threeSites(1), []NodeReport{{Node: "edge-b", Faults: fault}, {Node: "edge-r", Faults: fault}}).Problems {
 		want := map[string]string{"edge-b/reload": "on edge-b: pharos check", "edge-r/reload": "pharos check"}[p.Cause]
 		if got := p.CommandText(); got != want || p.Advice != "Correct it." {

@@ -183,7 +183,7 @@ func TestFailingOverrideEndsFirst(t *testing.T) {
 
 func TestOverrideToAReplicaIsNotUp(t *testing.T) {
 	st := threeSites(1)
-	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Sites: []policy.SiteID{"city-a"}}
+	st.Services[0].Follows = &policy.FollowStatus{Database: "orders", Sites: []policy.SiteID{"city-a"}}
 	answerWith(&st, 1)
 	st.Services[0].Names[0].Override = "service/s000"
 	wantOnScreen(t, screenOf(st, NodeReport{}), "s000 is overridden, not checked", "is answered with another member")
@@ -192,8 +192,10 @@ func TestOverrideToAReplicaIsNotUp(t *testing.T) {
 // A warning that a run omits has no card, so it can't stand for another warning.
 func TestOmittedWarningHidesNoOther(t *testing.T) {
 	alone := policy.AlarmStatus{Code: policy.AlarmRunsAlone, Cause: "alone", Shared: true, Database: "orders", Since: noon}
-	backup := policy.AlarmStatus{Code: policy.AlarmCopyFailing, Cause: "backup", Shared: true, Database: "orders", Since: noon}
-	backup.Title = "the backup fails"
+	backup := policy.AlarmStatus{
+		Code: policy.AlarmCopyFailing, Cause: "backup", Shared: true, Database: "orders", Since: noon,
+		Title: "the backup fails",
+	}
 	moving := policy.DatabaseStatus{Database: "orders", Moving: noon.Add(-time.Second), Writes: policy.Writes{State: policy.Writable}}
 	own := NodeReport{Faults: []policy.AlarmStatus{alone, backup}, Databases: []policy.DatabaseStatus{moving}}
 	wantOnScreen(t, screenOf(threeSites(1), own), "The backup fails")
@@ -312,8 +314,10 @@ func TestRunHidesOnlyTheWarningsThatItCauses(t *testing.T) {
 		"before the fence": {noon, false, false},
 		"after the fence":  {noon, true, true},
 	} {
-		backup := policy.AlarmStatus{Code: policy.AlarmCopyFailing, Cause: "x", Shared: true, Database: "orders", Since: tc.since}
-		backup.Title = "the backup fails"
+		backup := policy.AlarmStatus{
+			Code: policy.AlarmCopyFailing, Cause: "x", Shared: true, Database: "orders", Since: tc.since,
+			Title: "the backup fails",
+		}
 		run := ActiveRun{ID: "p-1", Databases: []string{"orders"}, To: "remote", Started: began, Fenced: tc.fenced}
 		screen := screenOf(threeSites(1), NodeReport{Faults: []policy.AlarmStatus{backup}, Runs: []ActiveRun{run}})
 		if strings.Contains(screen, "The backup fails") == tc.hidden {

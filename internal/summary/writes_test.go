@@ -60,7 +60,7 @@ func TestServiceNeedsWrites(t *testing.T) {
 // The name of a database is answered with the former primary for a moment after the promotion.
 func TestFollowerIsNotDownInPlannedRun(t *testing.T) {
 	st, d := threeSites(1), orders(policy.Writable)
-	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
+	st.Services[0].Follows = &policy.FollowStatus{Database: "orders", Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
 	fail(&st, "city-a", "is a replica")
 	d.NeededBy, d.Run, d.Planned = nil, "r1", true
 	s := New(st, []NodeReport{{Node: st.Node, Databases: []policy.DatabaseStatus{d}}})
@@ -71,7 +71,7 @@ func TestFollowerIsNotDownInPlannedRun(t *testing.T) {
 
 func TestFollowerOfUnmeasuredDatabaseIsUnknown(t *testing.T) {
 	st, d := threeSites(1), orders(policy.WritesUnknown)
-	st.Services[0].Follows = &policy.FollowStatus{Follows: policy.Follows{Database: "orders"}, Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
+	st.Services[0].Follows = &policy.FollowStatus{Database: "orders", Primary: "city-a", Sites: []policy.SiteID{"city-a"}}
 	d.NeededBy = nil
 	if s := New(st, []NodeReport{{Node: st.Node, Databases: []policy.DatabaseStatus{d}}}); s.Verdict.Title != "The health of s000 is unknown" {
 		t.Errorf("found %+v", s.Verdict)

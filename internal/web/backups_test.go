@@ -61,7 +61,7 @@ func (s *stored) add(name, store string, d Dataset) *replication.Status {
 	s.settings[name] = d
 	s.datasets = append(s.datasets, replication.Status{
 		Dataset: name, Target: store, Keys: []replication.KeyHolder{{Node: "edge-a"}},
-		State: replication.State{Condition: replication.InSync, CompleteTo: noon.Add(-time.Minute)},
+		Condition: replication.InSync, CompleteTo: noon.Add(-time.Minute),
 	})
 	return &s.datasets[len(s.datasets)-1]
 }
@@ -169,7 +169,7 @@ func TestPageOfADatabase(t *testing.T) {
 			found.Points[0].Suspect = &backup.Change{Bytes: 1, OfBytes: 2}
 			return found, nil
 		}
-		failed := plan.Run{ID: "rebuild-1", Request: plan.Request{Plan: "rebuild"}, Datasets: []string{"orders"}, State: plan.DrillFailed, Problem: "no space"}
+		failed := plan.Run{ID: "rebuild-1", Plan: "rebuild", Datasets: []string{"orders"}, State: plan.DrillFailed, Problem: "no space"}
 		failed.Drill = &plan.DrillRecord{Result: plan.DrillFailed, Decided: hour(-2)}
 		b.plans.Drills = []plan.Run{failed}
 		d := running(t, b)

@@ -22,7 +22,7 @@ func withData() *fixed {
 	b.status.Databases = []lag.Status{{Database: "shopdb", RPO: 5 * time.Second, Members: []lag.Member{
 		{Site: "city-a", Role: "primary"}, {Site: "city-b", Role: "replica", Received: new(time.Second), CompleteTo: noon.Add(-2 * time.Second)},
 	}}}
-	b.datasets = []replication.Status{{Dataset: "photos", Source: "nas-a", Target: "nas-b", Goal: 5 * time.Minute, State: replication.State{CompleteTo: noon.Add(-30 * time.Second)}}}
+	b.datasets = []replication.Status{{Dataset: "photos", Source: "nas-a", Target: "nas-b", Goal: 5 * time.Minute, CompleteTo: noon.Add(-30 * time.Second)}}
 	return b
 }
 
@@ -33,14 +33,14 @@ func TestVerdictStatesTheDataLoss(t *testing.T) {
 	}{
 		"healthy": {func(*fixed) {}, "1.0s of shopdb at city-b, 30s of photos at nas-b"},
 		"pair in sync": {func(b *fixed) {
-			b.status.Failovers = []failover.Overview{{Status: failover.Status{Database: "shopdb", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}}
+			b.status.Failovers = []failover.Overview{{Database: "shopdb", Primary: "city-a", Pair: []policy.SiteID{"city-a", "city-b"}}}
 		}, "none of shopdb at city-b, 30s of photos at nas-b"},
 		"source lost":  {func(b *fixed) { b.status.Summary.Sites[0].State = summary.Unreachable }, "changes of shopdb after 11:59:58 UTC, changes of photos after 11:59:30 UTC"},
 		"target lost":  {func(b *fixed) { b.status.Summary.Sites[1].State = summary.SiteLost }, "shopdb has no copy at a site in service, photos has no copy at a site in service"},
 		"never copied": {func(b *fixed) { b.datasets[0].CompleteTo = time.Time{} }, "1.0s of shopdb at city-b, unknown for photos"},
 		"older copy is left": {func(b *fixed) {
 			b.status.Summary.Sites[1].State, b.status.Databases = summary.Unreachable, nil
-			b.datasets = append(b.datasets, replication.Status{Dataset: "photos", Target: "cloud", State: replication.State{CompleteTo: noon.Add(-time.Hour)}})
+			b.datasets = append(b.datasets, replication.Status{Dataset: "photos", Target: "cloud", CompleteTo: noon.Add(-time.Hour)})
 		}, "1h of photos at cloud"},
 		"many": {func(b *fixed) {
 			b.datasets = append(b.datasets, replication.Status{Dataset: "mail"}, replication.Status{Dataset: "vms"})

@@ -82,7 +82,7 @@ func describeForecast(f plan.Forecast) dryRunData {
 	d.Result = words.Clauses(" ", append([]string{d.Result}, f.Verdict()...)...) + " All times are UTC."
 	d.Warn = append(words.Each(f.Obstacles, words.Message.String), notes(f)...)
 	for _, s := range f.Steps {
-		step := forecastStepData{runStepData: runStepData{Mark: "ok", Step: string(s.Step), Result: "met", Text: s.Text}}
+		step := forecastStepData{Mark: "ok", Step: string(s.Step), Result: "met", Text: s.Text}
 		if len(s.Now.Obstacles) > 0 {
 			step.Mark, step.Result = "critical", "has obstacles"
 		} else if !s.Now.Met {

@@ -31,7 +31,7 @@ func (grouped) DryRunPlan(_ context.Context, q plan.Request) (plan.GroupForecast
 func (b grouped) StartPlan(_ context.Context, q plan.Request) (plan.GroupRun, error) {
 	group := &plan.Membership{Name: q.Plan, ID: "city-1", Plans: []string{"login", "shop"}}
 	for _, q.Plan = range group.Plans {
-		asked := &plan.Question{Group: group.ID, Statements: []plan.Statement{{Instance: plan.Instance{Object: q.Plan + "db", Site: "city-a"}}}}
+		asked := &plan.Question{Group: group.ID, Statements: []plan.Statement{{Object: q.Plan + "db", Site: "city-a"}}}
 		b.plans.Runs = append(b.plans.Runs, plan.Run{
 			ID: q.Plan + "-1", Request: q, Group: group, From: []policy.SiteID{"city-a"}, To: "remote", State: plan.Running, Step: plan.StepCheck, Question: asked,
 		})

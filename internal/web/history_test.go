@@ -71,7 +71,7 @@ func TestUnknownHourIsNotZero(t *testing.T) {
 
 // A link that has just failed still has round-trip times of the last 10 seconds.
 func TestFailedLinkHasNoRoundTripTime(t *testing.T) {
-	l := api.LinkStatus{Name: "dwdm", Status: link.Status{State: link.Down}}
+	l := api.LinkStatus{Name: "dwdm", State: link.Down}
 	l.Last10s.Replies, l.Last10s.P50 = 5, time.Millisecond
 	s := &state{}
 	s.Links = []api.LinkStatus{l}

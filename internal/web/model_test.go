@@ -90,7 +90,7 @@ func TestLostSiteShowsItsOutage(t *testing.T) {
 
 func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
 	b := node(nil)
-	o := failover.Overview{Status: failover.Status{Database: "orders", Primary: "city-a"}, Pair: []policy.SiteID{"city-a", "city-b"}}
+	o := failover.Overview{Database: "orders", Primary: "city-a", Pair: []policy.SiteID{"city-a", "city-b"}}
 	b.status.Failovers = []failover.Overview{o}
 	wantInElement(t, b, "data", "primary at city-a.", ">automatic failover possible<")
 	b.status.Failovers[0].Obstacles = []failover.Obstacle{{Reason: failover.RunsAlone, Site: "city-a"}}
@@ -100,7 +100,7 @@ func TestDatabaseShowsWhetherItFailsOver(t *testing.T) {
 func TestRawErrorsAreFolded(t *testing.T) {
 	const raw, folded = "dial tcp 192.0.2.1:5432: connection refused", "<samp>dial tcp 192.0.2.1:5432: connection refused</samp></details>"
 	b := withData()
-	b.status.Summary.Problems = []summary.Problem{{Cause: "lag", Fault: policy.Fault{Reason: "its lag is unknown", Title: "shopdb is unreachable", Error: raw}}}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "lag", Reason: "its lag is unknown", Title: "shopdb is unreachable", Error: raw}}
 	b.status.Databases[0].Members[1].Error = raw
 	reasons := []words.Message{{Text: "shopdb is unreachable", Error: raw}}
 	b.plans.Plans = []plan.Overview{{Obstacles: reasons}}

@@ -48,7 +48,7 @@ func TestDialogShowsLaterReturns(t *testing.T) {
 	b := judged{fixed: node(services(3)), preview: policy.Preview{Names: make([]policy.PreviewName, 3), Waiting: []policy.PreviewWait{
 		{Service: "service-0000", WaitStatus: hold},
 		{Service: "service-0001", WaitStatus: hold},
-		{Service: "service-0002", WaitStatus: policy.WaitStatus{Site: "city-a", Why: "return is manual"}},
+		{Service: "service-0002", Site: "city-a", Why: "return is manual"},
 	}}}
 	want := "No answer changes at once. 2 services wait to return to city-a: hold of 5m0s, until 12:05:00 UTC. Service service-0002 waits to return to city-a: return is manual."
 	if got := dialog(t, b, "kind=drain&key=site/city-a&clear=yes"); !strings.Contains(got, want) {

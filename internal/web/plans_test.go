@@ -17,7 +17,7 @@ import (
 
 func switchover(state plan.State, step plan.Step) plan.Run {
 	r := plan.Run{
-		ID: "to-b-1", Request: plan.Request{Plan: "to-b", Kind: plan.Switchover}, To: "city-b", Databases: []string{"shopdb"},
+		ID: "to-b-1", Plan: "to-b", Kind: plan.Switchover, To: "city-b", Databases: []string{"shopdb"},
 		State: state, Step: step, Sequence: []plan.Step{plan.StepStart, plan.StepFence, plan.StepPromote, plan.StepProtect}, Steps: []plan.StepRecord{{Step: step}},
 	}
 	if step == plan.StepPromote || step == plan.StepProtect {
@@ -132,7 +132,7 @@ func TestPlanShowsItsLastDrill(t *testing.T) {
 	b.plans.Plans, b.plans.Schedules = []plan.Overview{{Name: "p", RTO: time.Hour}}, []api.DrillStatus{{Plan: "p"}}
 	wantInElement(t, b, "plans", "none yet")
 	last := &plan.DrillRecord{Result: plan.Done, Decided: noon.Add(-2 * time.Hour), Recovery: time.Minute}
-	b.plans.Drills = []plan.Run{{ID: "p-1", Request: plan.Request{Plan: "p"}, Drill: last}}
+	b.plans.Drills = []plan.Run{{ID: "p-1", Plan: "p", Drill: last}}
 	wantInElement(t, b, "plans", "passed 2h ago")
 	last.Result = plan.DrillFailed
 	wantInElement(t, b, "plans", "failed")

@@ -138,7 +138,7 @@ func TestForeignTextIsOnlyText(t *testing.T) {
 	list := services(1)
 	list[0].Note, list[0].Cells[1].Reason, list[0].Cells[1].State = hostile, hostile, summary.Down
 	b := node(list)
-	b.status.Summary.Problems = []summary.Problem{{Cause: "x", Fault: policy.Fault{Title: hostile}, Advice: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
+	b.status.Summary.Problems = []summary.Problem{{Cause: "x", Title: hostile, Advice: hostile, Command: hostile, Items: []summary.Item{{Name: hostile, Text: hostile}}}}
 	b.status.Decision.Drains = []policy.DrainStatus{{Key: "site/" + hostile, Author: hostile, Reason: hostile}}
 	b.plans.Plans = []plan.Overview{{Name: hostile, Obstacles: []words.Message{{Text: hostile}}}}
 	b.plans.Runs = []plan.Run{{ID: "to-remote-1", State: plan.Running, Problem: hostile, Steps: []plan.StepRecord{{Evidence: hostile}}}}
@@ -185,8 +185,8 @@ func TestRolesSeeTheirOrders(t *testing.T) {
 func TestRunOfAPlan(t *testing.T) {
 	b := node(services(1))
 	run := plan.Run{
-		ID: "to-remote-7f3a", Request: plan.Request{Plan: "to-remote", Kind: plan.Failover, Reason: "INC-2: flood"}, To: "remote", RunEffect: policy.RunEffect{Services: []policy.ServiceID{"shop"}},
-		State: plan.Running, Started: noon.Add(-5 * time.Minute), Question: &plan.Question{Statements: []plan.Statement{{Instance: plan.Instance{Object: "orders", Site: "city-a"}}}},
+		ID: "to-remote-7f3a", Plan: "to-remote", Kind: plan.Failover, Reason: "INC-2: flood", To: "remote", Services: []policy.ServiceID{"shop"},
+		State: plan.Running, Started: noon.Add(-5 * time.Minute), Question: &plan.Question{Statements: []plan.Statement{{Object: "orders", Site: "city-a"}}},
 		Steps: []plan.StepRecord{{Step: plan.StepCheck, Result: "ok", Evidence: "no obstacles"}, {Step: plan.StepFence, Evidence: "city-a is unreachable"}},
 	}
 	b.plans.Runs = []plan.Run{{ID: "old", State: plan.Done}, run}
@@ -223,7 +223,7 @@ func TestOutageShowsItsReason(t *testing.T) {
 func TestUnknownRecoveryPointIsNotZero(t *testing.T) {
 	s := &state{datasets: []replication.Status{
 		{Dataset: "photos", Target: "remote", Goal: 5 * time.Minute},
-		{Dataset: "vms", Target: "remote", Goal: 5 * time.Minute, State: replication.State{CompleteTo: noon.Add(-10 * time.Minute)}},
+		{Dataset: "vms", Target: "remote", Goal: 5 * time.Minute, CompleteTo: noon.Add(-10 * time.Minute)},
 	}}
 	s.Summary.Now = noon
 	list := words.Each(s.data().([]dataRow), func(r dataRow) meterData { return r.Details[0] })

@@ -48,7 +48,7 @@ func (s *State) mainBound(o *orders, svc int) bound {
 	if e, ok := o.metros[in.ID]; ok {
 		return bound{epoch: e}
 	}
-	return bound{epoch: epoch{metro: in.metro}}
+	return bound{metro: in.metro}
 }
 
 // includes reports whether the endpoints of a site are within the bound.

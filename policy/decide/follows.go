@@ -35,7 +35,7 @@ func (st *step) touchFollowers(database string) {
 // followBound returns the bound of a service that follows a database. Its metro is that of the primary.
 func (s *State) followBound(o *orders, in *serviceInfo) bound {
 	db, roles := in.Follows.Database, o.roles[in.Follows.Database]
-	r := &roleBound{FollowStatus: policy.FollowStatus{Follows: in.Follows}}
+	r := &roleBound{Follows: in.Follows}
 	replicas := slices.DeleteFunc(slices.Clone(roles.Replicas), func(site policy.SiteID) bool {
 		return !in.Follows.Replica || !slices.ContainsFunc(in.eps, func(ep endpointInfo) bool {
 			return slices.Contains(ep.sites, site) && o.inactiveAt(in, &ep, site) == nil
@@ -55,7 +55,7 @@ func (s *State) followBound(o *orders, in *serviceInfo) bound {
 			r.why += ", and no replica is usable"
 		}
 	}
-	b := bound{epoch: epoch{stamp: o.metros[in.ID].stamp, metro: in.metro}, role: r}
+	b := bound{stamp: o.metros[in.ID].stamp, metro: in.metro, role: r}
 	if r.Primary != "" {
 		b.metro = s.ix.sites[s.ix.siteOf[r.Primary]].Metro
 	}

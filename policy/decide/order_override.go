@@ -65,7 +65,7 @@ func (overrideKind) read(s *State, o *orders, e policy.Entry) {
 	if _, stands := s.standing(e.EntryKey()); !stands || !ok || !v.Valid() {
 		return
 	}
-	ov := &override{order: order{Entry: e}, Override: v, site: -1}
+	ov := &override{Entry: e, Override: v, site: -1}
 	scope := policy.ParseScope(e.Key)
 	ref, configured := s.ix.resolve(scope)
 	site, hasSite := s.ix.siteOf[v.Site]

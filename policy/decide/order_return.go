@@ -173,7 +173,7 @@ func (s *State) suggestFailback(o policy.Order, err error) error {
 // first failover.
 func (s *State) worksAtHome(svc int) bool {
 	in := &s.ix.services[svc]
-	for e, v := range s.viewEndpoints(svc, bound{epoch: epoch{metro: in.metro}}, chain{}) {
+	for e, v := range s.viewEndpoints(svc, bound{metro: in.metro}, chain{}) {
 		if v.eligible && v.health == policy.Up && slices.ContainsFunc(in.eps[e].at, func(at endpointAtSite) bool {
 			return s.ix.sites[at.site].Metro == in.metro && (!s.votingSites[at.site] || s.siteReachable(at.site))
 		}) {

@@ -91,7 +91,7 @@ func newState(cfg *policy.Config, now time.Time) *State {
 	s := &State{
 		entries: map[policy.EntryKey]policy.Entry{}, moves: map[string]*policy.Move{}, unreadable: map[string]uint64{}, now: now, started: now,
 		conflicts: map[policy.EntryKey][]conflict{}, endingOverrides: map[policy.Stamp]time.Time{}, orders: &orders{},
-		health: health{targetLists: targetLists{map[[32]byte][]policy.TargetID{}, map[[32]byte]time.Time{}}}, reservedStamps: map[policy.EntryKey]policy.Stamp{},
+		targetLists: targetLists{map[[32]byte][]policy.TargetID{}, map[[32]byte]time.Time{}}, reservedStamps: map[policy.EntryKey]policy.Stamp{},
 	}
 	s.useIndex(newIndex(cfg))
 	s.startPeers(nil, nil)

@@ -391,7 +391,7 @@ func (s *story) addSessions(o *policy.Order, opt map[string]string) {
 			}
 			o.Sessions[node][netip.MustParseAddr(router)] = state == "up"
 			for _, a := range s.cfg.VIPs {
-				o.Routes = append(o.Routes, policy.NodeRoute{Node: node, Address: a, RouteStatus: policy.RouteStatus{State: policy.RouteAnnounced}})
+				o.Routes = append(o.Routes, policy.NodeRoute{Node: node, Address: a, State: policy.RouteAnnounced})
 			}
 		}
 	}
@@ -405,7 +405,7 @@ func (s *story) parseOrder(f []string) policy.Order {
 	}
 	for key, state := range map[string]policy.RouteState{"withdrawn": policy.RouteWithdrawn, "low": policy.RouteLowPreference} {
 		if r := list(opt[key]); len(r) == 2 {
-			o.Routes = append(o.Routes, policy.NodeRoute{Node: policy.NodeID(r[0]), Address: netip.MustParseAddr(r[1]), RouteStatus: policy.RouteStatus{State: state}})
+			o.Routes = append(o.Routes, policy.NodeRoute{Node: policy.NodeID(r[0]), Address: netip.MustParseAddr(r[1]), State: state})
 		}
 	}
 	s.addSessions(&o, opt)

@@ -24,11 +24,9 @@ func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 		if n.err != nil && now.Sub(n.failingSince) >= alarmAfter {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmHostUnresolved, Severity: policy.Warning, Cause: "host/" + host, Since: n.failingSince,
-				Fault: policy.Fault{
-					Title:  subject + " can't be resolved",
-					Reason: "the lookup of " + host + " fails",
-					Error:  n.err.Error(),
-				},
+				Title:   subject + " can't be resolved",
+				Reason:  "the lookup of " + host + " fails",
+				Error:   n.err.Error(),
 				Remedy:  "while no node resolves it, its last addresses stay in use: repair the resolver, or set dns.resolvers",
 				Command: "pharos doctor",
 			})
@@ -36,10 +34,8 @@ func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 		if len(n.ignored) > 0 {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmHostAddressIgnored, Severity: policy.Warning, Cause: "host-address/" + host, Since: n.ignoredSince, Shared: true,
-				Fault: policy.Fault{
-					Title:  subject + " has addresses that are ignored",
-					Reason: fmt.Sprintf("%s resolves to %s, expected no loopback, link-local, multicast or NAT64 address, and none of the configuration", host, addressList(n.ignored)),
-				},
+				Title:   subject + " has addresses that are ignored",
+				Reason:  fmt.Sprintf("%s resolves to %s, expected no loopback, link-local, multicast or NAT64 address, and none of the configuration", host, addressList(n.ignored)),
 				Remedy:  "correct the records of that name or the key host, or set dns.resolvers to resolvers without DNS64",
 				Command: "pharos status " + string(e.Service),
 			})
@@ -47,10 +43,8 @@ func (t *tracker) alarms(now time.Time) (list []policy.AlarmStatus) {
 		if !n.mixedSince.IsZero() {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmHostAddressesMixed, Severity: policy.Warning, Cause: "host-mixed/" + host, Since: n.mixedSince, Shared: true,
-				Fault: policy.Fault{
-					Title:  subject + " can be answered with an address that clients do not reach",
-					Reason: fmt.Sprintf("%s resolves to the private address %s and to the public address %s", host, n.private, n.public),
-				},
+				Title:   subject + " can be answered with an address that clients do not reach",
+				Reason:  fmt.Sprintf("%s resolves to the private address %s and to the public address %s", host, n.private, n.public),
 				Remedy:  "set dns.resolvers to resolvers that answer as those of the clients do, or use a host that has only the addresses for clients",
 				Command: "pharos status " + string(e.Service),
 			})

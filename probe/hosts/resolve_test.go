@@ -15,7 +15,7 @@ import (
 var question = dns.Question{Name: "lb.example.", Qtype: dns.TypeA, Qclass: dns.ClassINET}
 
 func message(t testing.TB, rcode int, records string) *dns.Msg {
-	m := &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, RecursionAvailable: true, Rcode: rcode}, Question: []dns.Question{question}}
+	m := &dns.Msg{Response: true, RecursionAvailable: true, Rcode: rcode, Question: []dns.Question{question}}
 	for line := range strings.Lines(records) {
 		rr, err := dns.NewRR(line)
 		if err != nil {

@@ -17,11 +17,11 @@ func TestAlarms(t *testing.T) {
 		link Measured
 		want string // code, stage, isolated site and headline
 	}{
-		{"ok", Measured{Status: Status{State: OK}, FarReachable: true}, ""},
-		{"unknown", Measured{Status: Status{State: Unknown}, FarReachable: true}, ""},
+		{"ok", Measured{State: OK, FarReachable: true}, ""},
+		{"unknown", Measured{State: Unknown, FarReachable: true}, ""},
 		{"the site has failed", Measured{Status: down}, ""},
-		{"before the votes expire", Measured{Status: Status{State: Down, Since: now.Add(-3 * time.Second)}, FarReachable: true}, ""},
-		{"degraded", Measured{Status: Status{State: Degraded, Reason: "loss 1 %"}}, "link-degraded 0 [] link dwdm is degraded: loss 1 %"},
+		{"before the votes expire", Measured{State: Down, Since: now.Add(-3 * time.Second), FarReachable: true}, ""},
+		{"degraded", Measured{State: Degraded, Reason: "loss 1 %"}, "link-degraded 0 [] link dwdm is degraded: loss 1 %"},
 		{"cut", Measured{Status: down, UpFrom: remote}, "link-down 2 [city-b] link dwdm is down: city-b is up, reachable from remote"},
 		{
 			"a firewall",

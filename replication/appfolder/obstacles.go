@@ -86,11 +86,9 @@ func (all States) Alarms(node string) (list []policy.AlarmStatus) {
 		if o, found := all.Obstacle(s); found && s.Node == node {
 			list = append(list, policy.AlarmStatus{
 				Code: policy.AlarmCopyUnusable, Severity: policy.Warning, Shared: true, Stage: 1, Cause: "replication-unusable/" + s.Dataset + "/" + s.Site,
-				Fault: policy.Fault{
-					Title:  fmt.Sprintf("the folder of %s at %s is not ready for its application", s.Dataset, s.Site),
-					Reason: o.Message().Text,
-					Error:  o.Message().Error,
-				},
+				Title:   fmt.Sprintf("the folder of %s at %s is not ready for its application", s.Dataset, s.Site),
+				Reason:  o.Message().Text,
+				Error:   o.Message().Error,
 				Remedy:  o.Next(),
 				Command: "pharos doctor stores",
 			})

@@ -72,10 +72,8 @@ func Alarms(all []Status) (list []policy.AlarmStatus) {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmMachineReplaced, Severity: policy.Warning, Cause: "machine-replaced/" + s.Dataset + "/" + s.Node, Since: s.Intruded,
-			Fault: policy.Fault{
-				Title:  fmt.Sprintf("replaced machine %s ran on %s, and is paused", s.Machine, s.Node),
-				Effect: fmt.Sprintf("run %s has restored it at %s, which lacks its later changes", s.Replaced.Run, s.Replaced.Site),
-			},
+			Title:   fmt.Sprintf("replaced machine %s ran on %s, and is paused", s.Machine, s.Node),
+			Effect:  fmt.Sprintf("run %s has restored it at %s, which lacks its later changes", s.Replaced.Run, s.Replaced.Site),
 			Remedy:  fmt.Sprintf("run virsh destroy %s on %s: that ends it, and keeps its disks", s.Machine, s.Node),
 			Command: "pharos plan status " + s.Replaced.Run,
 		}

@@ -98,7 +98,7 @@ func (e Export) alarm(s Status, now time.Time) (policy.AlarmStatus, bool) {
 	state := e.Message(e.Machine + " on " + s.Node)
 	a := policy.AlarmStatus{
 		Severity: policy.Critical, Cause: "export/" + s.Dataset + "/" + s.Node + "/" + e.Run, Since: e.Since,
-		Fault: policy.Fault{Reason: state.Text, Error: state.Error},
+		Reason: state.Text, Error: state.Error,
 	}
 	switch former := e.Machine != s.Machine && s.Machine != ""; {
 	case former && !e.Paused, e.Machine == "":

@@ -55,7 +55,7 @@ func withRig(t *testing.T, test func(*rig)) {
 }
 
 func task(run string, install bool) Task {
-	return Task{Run: run, Choice: replication.Choice{Dataset: "files", Store: "vault", Point: time.Unix(1e9, 0)}, Site: "remote", Install: install}
+	return Task{Run: run, Dataset: "files", Store: "vault", Point: time.Unix(1e9, 0), Site: "remote", Install: install}
 }
 
 // start starts a new process of the node.

@@ -48,7 +48,7 @@ func expectInactiveUnit(t *testing.T, p *place, unit string) {
 	t.Helper()
 	at := replication.RestorePlace{Path: p.journal.Path, Stop: []string{"/usr/bin/systemctl", "stop", "db"}}
 	for state, want := range map[string]string{"inactive": unit, "failed": unit, "active": "", "activating": ""} {
-		r := &Restorer{system: system{run: func(context.Context, []string) (string, error) { return state, nil }}}
+		r := &Restorer{run: func(context.Context, []string) (string, error) { return state, nil }}
 		if found := r.inactiveUnit(t.Context(), at); found != want {
 			t.Errorf("found %q for a unit that is %s, expected %q", found, state, want)
 		}

@@ -126,7 +126,7 @@ func Alarms(places []Status) []policy.AlarmStatus {
 		}
 		a := policy.AlarmStatus{
 			Code: policy.AlarmRestoreFailing, Severity: policy.Warning, Cause: "restore/" + s.Dataset + "/" + s.Node, Since: t.FailingSince,
-			Fault:   policy.Fault{Title: "the restore of " + s.Dataset + " fails", Error: t.Error},
+			Title: "the restore of " + s.Dataset + " fails", Error: t.Error,
 			Remedy:  fmt.Sprintf("fix the cause on %s; the node tries again by itself", s.Node),
 			Command: "pharos plan status " + t.Run,
 		}

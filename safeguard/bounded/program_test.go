@@ -45,9 +45,8 @@ func TestProgram(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			output, err := tc.p.Run(t.Context())
-			var exit *exec.ExitError
 			status := 0
-			if errors.As(err, &exit) {
+			if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 				status = exit.ExitCode()
 			} else if err != nil {
 				t.Fatal(err)

@@ -139,10 +139,8 @@ func Alarms(all []Status) (alarms []policy.AlarmStatus) {
 		}
 		alarms = append(alarms, policy.AlarmStatus{
 			Code: policy.AlarmZoneDSMismatch, Severity: policy.Critical, Cause: "ds/" + s.Zone, Shared: true,
-			Fault: policy.Fault{
-				Title:  "the DS record of " + s.Zone + " matches no key",
-				Effect: "validating resolvers reject all answers of the zone",
-			},
+			Title:   "the DS record of " + s.Zone + " matches no key",
+			Effect:  "validating resolvers reject all answers of the zone",
 			Remedy:  advice,
 			Command: "pharos zone status " + s.Zone,
 		})

@@ -29,10 +29,8 @@ func Alarms(zones []Status, self policy.NodeID, now time.Time) (list []policy.Al
 		zone := strings.TrimSuffix(s.Zone, ".")
 		a := policy.AlarmStatus{
 			Code: policy.AlarmSecondaryBehind, Severity: policy.Warning, Cause: "secondary/" + s.Address(), Since: s.Since, Shared: true,
-			Fault: policy.Fault{
-				Title:  fmt.Sprintf("secondary %s is not in sync", s.Address()),
-				Reason: fmt.Sprintf("%s is %s at %s", zone, s.State, s.Name) + words.Prefix(": ", s.Reason),
-			},
+			Title:   fmt.Sprintf("secondary %s is not in sync", s.Address()),
+			Reason:  fmt.Sprintf("%s is %s at %s", zone, s.State, s.Name) + words.Prefix(": ", s.Reason),
 			Remedy:  s.Advice,
 			Command: "pharos zone status " + zone,
 		}

@@ -152,7 +152,7 @@ func (r *Request) Answer() (packet []byte, rcode int) {
 	if r.Waits() {
 		r.carryOut()
 	}
-	answer := dns.Msg{MsgHdr: dns.MsgHdr{Id: r.msg.Id, Response: true, Opcode: dns.OpcodeUpdate, Rcode: r.rcode}, Question: r.msg.Question}
+	answer := dns.Msg{Id: r.msg.Id, Response: true, Opcode: dns.OpcodeUpdate, Rcode: r.rcode, Question: r.msg.Question}
 	packet, _ = answer.Pack() // its name has come from a packet
 	if r.signer != nil {
 		packet = r.signer.Sign(packet)

@@ -28,8 +28,8 @@ func mac(number, end int) net.HardwareAddr {
 // namespaces. Numbers tell the hardware addresses of cables apart.
 func Cable(number int, a, b End) error {
 	pair := &netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: a.Device, HardwareAddr: mac(number, 1)},
-		PeerName:  b.Device, PeerHardwareAddr: mac(number, 2), PeerNamespace: netlink.NsFd(int(b.Host.ns)),
+		Name: a.Device, HardwareAddr: mac(number, 1),
+		PeerName: b.Device, PeerHardwareAddr: mac(number, 2), PeerNamespace: netlink.NsFd(int(b.Host.ns)),
 	}
 	if err := a.Host.links.LinkAdd(pair); err != nil {
 		return fmt.Errorf("cable %s %s to %s %s: %w", a.Host.name, a.Device, b.Host.name, b.Device, err)

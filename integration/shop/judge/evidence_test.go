@@ -34,7 +34,7 @@ func TestOutageOfAReport(t *testing.T) {
 			}
 			r.Orders = append(r.Orders, o)
 		}
-		run := plan.Run{Request: plan.Request{Kind: plan.Failover}, Started: at(20), Moved: at(tt.to), Outage: plan.Outage{Failed: at(tt.from)}}
+		run := plan.Run{Kind: plan.Failover, Started: at(20), Moved: at(tt.to), Outage: plan.Outage{Failed: at(tt.from)}}
 		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
 		v.judgeOutage(run)
 		if v.applied[EvidenceOutage] != 1 || len(v.violations) > 0 != tt.violated {

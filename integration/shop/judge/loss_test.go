@@ -28,8 +28,8 @@ func nightWithFailover(stated policy.Loss) *Record {
 	r.Morning.Rows = r.Morning.Files[:15]
 	r.Rows["remote"].Add(Inspection{Began: at(40)}, r.Morning.Rows)
 	r.Runs = []plan.Run{{
-		Request: plan.Request{Kind: plan.Failover}, To: "remote", Started: at(30), Promoting: at(31), Moved: at(32),
-		Confirmed: []plan.Confirmation{{Question: plan.Question{Losses: []policy.Loss{stated}}}},
+		Kind: plan.Failover, To: "remote", Started: at(30), Promoting: at(31), Moved: at(32),
+		Confirmed: []plan.Confirmation{{Losses: []policy.Loss{stated}}},
 	}}
 	return r
 }
@@ -126,7 +126,7 @@ func TestCopiesAfterProtect(t *testing.T) {
 			}
 		}
 		v := newVerdict(r)
-		run := plan.Run{Request: plan.Request{Dataset: c.dataset}, To: "city-a", Started: secondOfNight(30)}
+		run := plan.Run{Dataset: c.dataset, To: "city-a", Started: secondOfNight(30)}
 		v.judgeProtection(run, plan.StepRecord{Ended: secondOfNight(35)})
 		if len(v.violations) > 0 != c.violated {
 			t.Errorf("%+v: found %v", c, v.violations)
