@@ -45,7 +45,7 @@ func (a *app) auditListCmd() *cobra.Command {
 			}
 			q.Since = since
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				return show(a, (*page).audit)(c.Audit(ctx, q))
+				return a.show((*page).audit)(c.Audit(ctx, q))
 			})
 		},
 	}
@@ -119,7 +119,7 @@ was removed or altered.`,
 		Args: cobra.NoArgs,
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, _ []string) error {
 			v, err := c.VerifyAudit(ctx)
-			if err := show(a, (*page).auditVerdict)(v, err); err != nil || v.Good {
+			if err := a.show((*page).auditVerdict)(v, err); err != nil || v.Good {
 				return err
 			}
 			return printedError{exitFailed}

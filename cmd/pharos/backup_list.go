@@ -43,7 +43,7 @@ deleted. A sudden rise can be the start of an attack.`,
 				return usagef("expected DATASET")
 			} else if len(args) == 0 {
 				all, err := a.replicationStatus(cmd.Context(), "", "")
-				return show(a, (*page).backups)(slices.DeleteFunc(all, func(s replication.Status) bool { return s.Keys == nil }), err)
+				return a.show((*page).backups)(slices.DeleteFunc(all, func(s replication.Status) bool { return s.Keys == nil }), err)
 			}
 			at, err := asOf.time()
 			if err != nil {

@@ -33,7 +33,7 @@ func (a *app) clusterStatusCmd() *cobra.Command {
   pharos cluster status -o json | jq '.members[] | select(.state != "alive")'`,
 		Args: cobra.NoArgs,
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, _ []string) error {
-			return show(a, (*page).cluster)(c.Cluster(ctx))
+			return a.show((*page).cluster)(c.Cluster(ctx))
 		}),
 	}
 }

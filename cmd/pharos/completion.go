@@ -44,17 +44,17 @@ const completeTimeout = time.Second
 
 // complete completes the first argument with words from the node's status.
 func (a *app) complete(candidates func(api.Status) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Status, candidates, 1)
+	return a.completion((*api.Client).Status, candidates, 1)
 }
 
 // completeAll completes every argument with words from the node's status.
 func (a *app) completeAll(candidates func(api.Status) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Status, candidates, math.MaxInt)
+	return a.completion((*api.Client).Status, candidates, math.MaxInt)
 }
 
 // completePlans completes the first argument with words from the node's plans and runs.
 func (a *app) completePlans(candidates func(api.Plans) []string) cobra.CompletionFunc {
-	return completion(a, (*api.Client).Plans, candidates, 1)
+	return a.completion((*api.Client).Plans, candidates, 1)
 }
 
 // completeFlag completes the value of a flag with words from the node's status.
@@ -66,7 +66,7 @@ func (a *app) completeFlag(cmd *cobra.Command, flag string, candidates func(api.
 
 // completion completes the first arguments with words from an answer of the node. Words that are
 // already arguments are left out.
-func completion[T any](a *app, get func(*api.Client, context.Context) (T, error), candidates func(T) []string, arguments int) cobra.CompletionFunc {
+func (a *app) completion[T any](get func(*api.Client, context.Context) (T, error), candidates func(T) []string, arguments int) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= arguments {
 			return nil, cobra.ShellCompDirectiveNoFileComp

@@ -36,7 +36,7 @@ endpoint with the check results and votes of all sites.`,
 				}
 			}
 			return a.callNode(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				return show(a, (*page).explanation)(c.Explain(ctx, args[0], addr))
+				return a.show((*page).explanation)(c.Explain(ctx, args[0], addr))
 			})
 		},
 	}

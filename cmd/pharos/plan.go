@@ -153,9 +153,9 @@ func (a *app) printDryRun(ctx context.Context, c *api.Client, q plan.Request) er
 		return err
 	}
 	if f := g.Single(); f != nil {
-		err = show(a, (*page).forecast)(*f, nil)
+		err = a.show((*page).forecast)(*f, nil)
 	} else {
-		err = show(a, (*page).groupForecast)(g, nil)
+		err = a.show((*page).groupForecast)(g, nil)
 	}
 	if err != nil || len(g.Obstacles()) == 0 {
 		return err
@@ -169,7 +169,7 @@ func (a *app) planListCmd() *cobra.Command {
 		Example: "  pharos plan list",
 		Args:    cobra.NoArgs,
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, _ []string) error {
-			return show(a, (*page).plans)(c.Plans(ctx))
+			return a.show((*page).plans)(c.Plans(ctx))
 		}),
 	}
 }
@@ -223,9 +223,9 @@ entries. 'pharos plan verify' checks it.`,
 // printRuns prints a single run or the runs of a group, each with its own page.
 func (a *app) printRuns(g plan.GroupRun, single func(*page, plan.Run), group func(*page, plan.GroupRun)) error {
 	if run := g.Single(); run != nil {
-		return show(a, single)(*run, nil)
+		return a.show(single)(*run, nil)
 	}
-	return show(a, group)(g, nil)
+	return a.show(group)(g, nil)
 }
 
 // selectRun returns the run in the arguments. Without arguments, it returns the run whose ID defaultID selects.

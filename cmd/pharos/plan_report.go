@@ -57,7 +57,7 @@ Exit codes: 0 verified · 1 rejected · 3 signed, but the text is unchecked.`,
 		Args: requireArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			v, err := verifyReport(args[0], configs)
-			if err := show(a, (*page).verification)(v, err); err != nil || v.Verified {
+			if err := a.show((*page).verification)(v, err); err != nil || v.Verified {
 				return err
 			}
 			return printedError{exitPartial}

@@ -149,8 +149,8 @@ func (a *app) runWithNode(f func(ctx context.Context, c *api.Client, args []stri
 
 // show returns a function that prints an answer of the node, or returns its error:
 //
-//	show(a, (*page).cluster)(c.Cluster(ctx))
-func show[T any](a *app, text func(*page, T)) func(answer T, err error) error {
+//	a.show((*page).cluster)(c.Cluster(ctx))
+func (a *app) show[T any](text func(*page, T)) func(answer T, err error) error {
 	return func(answer T, err error) error {
 		if err != nil {
 			return err

@@ -32,7 +32,7 @@ func (a *app) zoneListCmd() *cobra.Command {
   pharos zone list --versions`,
 		Args: cobra.NoArgs,
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, _ []string) error {
-			return show(a, func(p *page, zones []api.Zone) {
+			return a.show(func(p *page, zones []api.Zone) {
 				if len(zones) == 0 {
 					p.linef("No zones.")
 				}
@@ -76,7 +76,7 @@ func (a *app) zoneDiffCmd() *cobra.Command {
 		Args:              requireArgs("ZONE"),
 		ValidArgsFunction: a.complete(zoneNames),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			return show(a, (*page).zoneDiff)(c.ZoneDiff(ctx, args[0]))
+			return a.show((*page).zoneDiff)(c.ZoneDiff(ctx, args[0]))
 		}),
 	}
 }
@@ -134,7 +134,7 @@ correct it before the next reload. Needs the role approve.`,
 		ValidArgsFunction: a.complete(zoneNames),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
 			z, err := c.ZoneRollback(ctx, args[0])
-			return show(a, func(p *page, z api.Zone) { p.zones([]api.Zone{z}) })(z, mayBeApplied(err))
+			return a.show(func(p *page, z api.Zone) { p.zones([]api.Zone{z}) })(z, mayBeApplied(err))
 		}),
 	}
 }

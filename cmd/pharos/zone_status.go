@@ -26,7 +26,7 @@ func (a *app) zoneStatusCmd() *cobra.Command {
 		Args:              requireArgs("ZONE"),
 		ValidArgsFunction: a.complete(zoneNames),
 		RunE: a.runWithNode(func(ctx context.Context, c *api.Client, args []string) error {
-			return show(a, (*page).zoneStatus)(c.ZoneStatus(ctx, args[0]))
+			return a.show((*page).zoneStatus)(c.ZoneStatus(ctx, args[0]))
 		}),
 	}
 }

@@ -15,7 +15,7 @@ import (
 // database.Control documents the methods in this file.
 
 func (s *Session) Inspect(ctx context.Context) (database.Condition, error) {
-	return query(ctx, s, func(m *Server) database.Condition {
+	return s.query(ctx, func(m *Server) database.Condition {
 		c := database.Condition{
 			Writable: !m.Fenced && (m.Source == "" || s.set.Engine.WritableReplicas), Open: m.Writable(), DiskFull: m.DiskFull, Obstacles: m.Obstacles, Follows: string(m.Source),
 			State: s.set.replicaState(s.site),
@@ -72,7 +72,7 @@ func (s *Set) primaryState(site policy.SiteID) database.State {
 }
 
 func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
-	return query(ctx, s, func(m *Server) database.PairState {
+	return s.query(ctx, func(m *Server) database.PairState {
 		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
 			p.Confirmed, p.Own = fmt.Sprint(m.confirmed), fmt.Sprint(m.Errant, m.own)
@@ -232,11 +232,11 @@ func (s *Session) PrepareReplica(ctx context.Context, _ string) (started string,
 }
 
 func (s *Session) NeedsRebuild(ctx context.Context, replica database.State) (bool, error) {
-	return query(ctx, s, func(*Server) bool { return replica.Stopped == diverged || replica.Stopped == lacksLog })
+	return s.query(ctx, func(*Server) bool { return replica.Stopped == diverged || replica.Stopped == lacksLog })
 }
 
 func (s *Session) History(ctx context.Context) (database.Position, error) {
-	return query(ctx, s, func(m *Server) database.Position { return m.Log })
+	return s.query(ctx, func(m *Server) database.Position { return m.Log })
 }
 
 func (s *Session) Errant(ctx context.Context, history database.Position) (found string, err error) {
@@ -262,11 +262,11 @@ func (s *Session) Errant(ctx context.Context, history database.Position) (found 
 }
 
 func (s *Session) Forgot(ctx context.Context, history database.Position) (bool, error) {
-	return query(ctx, s, func(*Server) bool { return s.set.forgot(s.site, history.(Log)) })
+	return s.query(ctx, func(*Server) bool { return s.set.forgot(s.site, history.(Log)) })
 }
 
 func (s *Session) ErrantSince(ctx context.Context, position string) (string, error) {
-	history, err := query(ctx, s, func(m *Server) Log {
+	history, err := s.query(ctx, func(m *Server) Log {
 		log := m.Log
 		for len(log) > 0 && s.set.position(m, log).String() != position {
 			log = log[:len(log)-1]
@@ -278,11 +278,11 @@ func (s *Session) ErrantSince(ctx context.Context, position string) (string, err
 }
 
 func (s *Session) Review(ctx context.Context) (database.Review, error) {
-	return query(ctx, s, func(m *Server) database.Review { return m.Review })
+	return s.query(ctx, func(m *Server) database.Review { return m.Review })
 }
 
 func (s *Session) Events(ctx context.Context) (database.Events, error) {
-	return query(ctx, s, func(m *Server) database.Events { return m.Events })
+	return s.query(ctx, func(m *Server) database.Events { return m.Events })
 }
 
 func (s *Session) AdoptEvent(ctx context.Context, name string, enabled bool) error {

@@ -113,7 +113,7 @@ func (s *Session) command(ctx context.Context, call string, f func() error) erro
 }
 
 // query is a command that changes nothing.
-func query[T any](ctx context.Context, s *Session, read func(*Server) T) (result T, err error) {
+func (s *Session) query[T any](ctx context.Context, read func(*Server) T) (result T, err error) {
 	err = s.command(ctx, "", func() error { result = read(s.server); return nil })
 	return result, err
 }

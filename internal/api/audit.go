@@ -95,10 +95,10 @@ func (c *Client) Audit(ctx context.Context, a AuditQuery) (AuditPage, error) {
 	if !a.Since.IsZero() {
 		q.Set("since", a.Since.UTC().Format(time.RFC3339Nano))
 	}
-	return get[AuditPage](ctx, c, "/v1/audit", q)
+	return c.get[AuditPage](ctx, "/v1/audit", q)
 }
 
 // VerifyAudit checks the hash chains of all nodes.
 func (c *Client) VerifyAudit(ctx context.Context) (AuditVerdict, error) {
-	return post[AuditVerdict](ctx, c, "/v1/audit/verify", nil)
+	return c.post[AuditVerdict](ctx, "/v1/audit/verify", nil)
 }

@@ -149,15 +149,15 @@ func (c *Client) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-func get[T any](ctx context.Context, c *Client, path string, q url.Values) (T, error) {
-	return call[T](ctx, c, http.MethodGet, path, q, nil)
+func (c *Client) get[T any](ctx context.Context, path string, q url.Values) (T, error) {
+	return c.call[T](ctx, http.MethodGet, path, q, nil)
 }
 
-func post[T any](ctx context.Context, c *Client, path string, in any) (T, error) {
-	return call[T](ctx, c, http.MethodPost, path, nil, in)
+func (c *Client) post[T any](ctx context.Context, path string, in any) (T, error) {
+	return c.call[T](ctx, http.MethodPost, path, nil, in)
 }
 
-func call[T any](ctx context.Context, c *Client, method, path string, q url.Values, in any) (T, error) {
+func (c *Client) call[T any](ctx context.Context, method, path string, q url.Values, in any) (T, error) {
 	var out T
 	resp, err := c.send(ctx, method, path, q, in)
 	if err != nil {

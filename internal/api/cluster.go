@@ -77,5 +77,5 @@ func (h handlers) registerCluster(api huma.API) {
 
 // Cluster returns the state of the cluster.
 func (c *Client) Cluster(ctx context.Context) (ClusterStatus, error) {
-	return get[ClusterStatus](ctx, c, "/v1/cluster", nil)
+	return c.get[ClusterStatus](ctx, "/v1/cluster", nil)
 }

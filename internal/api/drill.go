@@ -37,5 +37,5 @@ func (h handlers) registerDrills(api huma.API) {
 
 // StartDrill starts a drill.
 func (c *Client) StartDrill(ctx context.Context, r drill.Request) (plan.Run, error) {
-	return post[plan.Run](ctx, c, "/v1/plans/"+url.PathEscape(r.Plan)+"/drills", r)
+	return c.post[plan.Run](ctx, "/v1/plans/"+url.PathEscape(r.Plan)+"/drills", r)
 }

@@ -197,5 +197,5 @@ func GiveOrder(ctx context.Context, b OrderBackend, caller Caller, r OrderReques
 
 // Order executes an order.
 func (c *Client) Order(ctx context.Context, r OrderRequest) (OrderResult, error) {
-	return post[OrderResult](ctx, c, "/v1/orders", r)
+	return c.post[OrderResult](ctx, "/v1/orders", r)
 }

@@ -190,25 +190,25 @@ func objectPath(r plan.Request) string {
 
 // Plans returns all plans and their runs.
 func (c *Client) Plans(ctx context.Context) (Plans, error) {
-	return get[Plans](ctx, c, "/v1/plans", nil)
+	return c.get[Plans](ctx, "/v1/plans", nil)
 }
 
 // DryRunPlan checks all conditions of the runs of a request.
 func (c *Client) DryRunPlan(ctx context.Context, r plan.Request) (plan.GroupForecast, error) {
-	return post[plan.GroupForecast](ctx, c, objectPath(r)+"/dry-run", r)
+	return c.post[plan.GroupForecast](ctx, objectPath(r)+"/dry-run", r)
 }
 
 // StartPlan starts the runs of a request.
 func (c *Client) StartPlan(ctx context.Context, r plan.Request) (plan.GroupRun, error) {
-	return post[plan.GroupRun](ctx, c, objectPath(r)+"/runs", r)
+	return c.post[plan.GroupRun](ctx, objectPath(r)+"/runs", r)
 }
 
 // Run is Plans.Run.
 func (c *Client) Run(ctx context.Context, name string) (plan.GroupRun, error) {
-	return get[plan.GroupRun](ctx, c, "/v1/runs/"+url.PathEscape(name), nil)
+	return c.get[plan.GroupRun](ctx, "/v1/runs/"+url.PathEscape(name), nil)
 }
 
 // CommandRuns changes a run or the runs of a group, and returns the IDs of those that have got the command.
 func (c *Client) CommandRuns(ctx context.Context, id string, command plan.GroupCommand) ([]string, error) {
-	return post[[]string](ctx, c, "/v1/runs/"+url.PathEscape(id), command)
+	return c.post[[]string](ctx, "/v1/runs/"+url.PathEscape(id), command)
 }

@@ -97,15 +97,15 @@ func (h handlers) registerConfig(api huma.API) {
 // Diff returns the changes that the configuration at an absolute path would make. An empty path is
 // the node's own file.
 func (c *Client) Diff(ctx context.Context, config string) (DiffResult, error) {
-	return get[DiffResult](ctx, c, "/v1/diff", url.Values{"config": {config}})
+	return c.get[DiffResult](ctx, "/v1/diff", url.Values{"config": {config}})
 }
 
 // Reload loads the configuration again.
 func (c *Client) Reload(ctx context.Context, r ReloadRequest) (ReloadResult, error) {
-	return post[ReloadResult](ctx, c, "/v1/reload", r)
+	return c.post[ReloadResult](ctx, "/v1/reload", r)
 }
 
 // Confirm ends the trial of a configuration and keeps it.
 func (c *Client) Confirm(ctx context.Context) (ReloadResult, error) {
-	return post[ReloadResult](ctx, c, "/v1/reload/confirm", nil)
+	return c.post[ReloadResult](ctx, "/v1/reload/confirm", nil)
 }

@@ -70,7 +70,7 @@ func (h handlers) registerReplication(api huma.API) {
 
 // Replication returns the state of each dataset at each target.
 func (c *Client) Replication(ctx context.Context) ([]replication.Status, error) {
-	return get[[]replication.Status](ctx, c, "/v1/replication", nil)
+	return c.get[[]replication.Status](ctx, "/v1/replication", nil)
 }
 
 // OrderReplication gives an order for a dataset.
@@ -81,5 +81,5 @@ func (c *Client) OrderReplication(ctx context.Context, dataset string, o Replica
 
 // OrderWithReceipt is OrderReplication for a caller that waits for the runs.
 func (c *Client) OrderWithReceipt(ctx context.Context, dataset string, o ReplicationOrder) (ReplicationReceipt, error) {
-	return post[ReplicationReceipt](ctx, c, "/v1/replication/"+url.PathEscape(dataset), o)
+	return c.post[ReplicationReceipt](ctx, "/v1/replication/"+url.PathEscape(dataset), o)
 }

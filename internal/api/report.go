@@ -31,5 +31,5 @@ func (h handlers) registerReports(api huma.API) {
 
 // RunEvidence returns the signed entries for the report of a run.
 func (c *Client) RunEvidence(ctx context.Context, run string) (RunEvidence, error) {
-	return get[RunEvidence](ctx, c, "/v1/runs/"+url.PathEscape(run)+"/evidence", nil)
+	return c.get[RunEvidence](ctx, "/v1/runs/"+url.PathEscape(run)+"/evidence", nil)
 }

@@ -62,5 +62,5 @@ func (h handlers) registerRevoke(api huma.API) {
 
 // Revoke discards the entries of a stolen node.
 func (c *Client) Revoke(ctx context.Context, r RevokeRequest) (RevokeResult, error) {
-	return post[RevokeResult](ctx, c, "/v1/cluster/revoke", r)
+	return c.post[RevokeResult](ctx, "/v1/cluster/revoke", r)
 }

@@ -133,22 +133,22 @@ func (h handlers) registerStatus(api huma.API) {
 
 // Version returns the version of the node.
 func (c *Client) Version(ctx context.Context) (Version, error) {
-	return get[Version](ctx, c, "/v1/version", nil)
+	return c.get[Version](ctx, "/v1/version", nil)
 }
 
 // Caller returns the name and the role of this client.
 func (c *Client) Caller(ctx context.Context) (Identity, error) {
-	return get[Identity](ctx, c, "/v1/caller", nil)
+	return c.get[Identity](ctx, "/v1/caller", nil)
 }
 
 // Status returns the complete state of the node.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	return get[Status](ctx, c, "/v1/status", nil)
+	return c.get[Status](ctx, "/v1/status", nil)
 }
 
 // Summary returns the verdict, the problems and the state of each service.
 func (c *Client) Summary(ctx context.Context) (summary.Summary, error) {
-	return get[summary.Summary](ctx, c, "/v1/summary", nil)
+	return c.get[summary.Summary](ctx, "/v1/summary", nil)
 }
 
 // Explain returns the reasons for the answer to a name. The zero address is a client outside all
@@ -158,5 +158,5 @@ func (c *Client) Explain(ctx context.Context, name string, client netip.Addr) (p
 	if client.IsValid() {
 		q.Set("client", client.String())
 	}
-	return get[policy.Explanation](ctx, c, "/v1/explain", q)
+	return c.get[policy.Explanation](ctx, "/v1/explain", q)
 }

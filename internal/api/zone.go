@@ -186,7 +186,7 @@ func checkZone(name string) (string, error) {
 
 // Zones returns the state of all zones.
 func (c *Client) Zones(ctx context.Context) ([]Zone, error) {
-	return get[[]Zone](ctx, c, "/v1/zones", nil)
+	return c.get[[]Zone](ctx, "/v1/zones", nil)
 }
 
 // ZoneDump writes the served zone as a master file.
@@ -204,15 +204,15 @@ func (c *Client) ZoneDump(ctx context.Context, name string, w io.Writer) error {
 
 // ZoneDiff returns the changes that a zone's file would make.
 func (c *Client) ZoneDiff(ctx context.Context, name string) (ZoneDiff, error) {
-	return get[ZoneDiff](ctx, c, "/v1/zones/"+url.PathEscape(name)+"/diff", nil)
+	return c.get[ZoneDiff](ctx, "/v1/zones/"+url.PathEscape(name)+"/diff", nil)
 }
 
 // ZoneReload loads the file of a zone, or of all ("").
 func (c *Client) ZoneReload(ctx context.Context, name string, accept bool) ([]Zone, error) {
-	return post[[]Zone](ctx, c, "/v1/zones/reload", map[string]any{"zone": name, "accept": accept})
+	return c.post[[]Zone](ctx, "/v1/zones/reload", map[string]any{"zone": name, "accept": accept})
 }
 
 // ZoneRollback serves the previous version of a zone.
 func (c *Client) ZoneRollback(ctx context.Context, name string) (Zone, error) {
-	return post[Zone](ctx, c, "/v1/zones/"+url.PathEscape(name)+"/rollback", nil)
+	return c.post[Zone](ctx, "/v1/zones/"+url.PathEscape(name)+"/rollback", nil)
 }

@@ -38,5 +38,5 @@ func (h handlers) registerZoneStatus(api huma.API) {
 
 // ZoneStatus returns the state of a zone on the nodes and on its secondaries.
 func (c *Client) ZoneStatus(ctx context.Context, name string) (ZoneStatus, error) {
-	return get[ZoneStatus](ctx, c, "/v1/zones/"+url.PathEscape(name)+"/status", nil)
+	return c.get[ZoneStatus](ctx, "/v1/zones/"+url.PathEscape(name)+"/status", nil)
 }

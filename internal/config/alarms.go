@@ -58,7 +58,7 @@ func (r *settingsReader) receiver(n *yamlNode, to *alert.Receiver) {
 			optional("alertmanager", r.receiverURL(&to.Address)),
 			optional("exec", func(v *yamlNode) { to.Argv = r.argv(v) }),
 			optional("syslog", r.syslog(&to.Address)),
-			optional("min_severity", oneOf(r.decoder, &to.MinSeverity, values(policy.OK, policy.Warning, policy.Critical)...)),
+			optional("min_severity", r.oneOf(&to.MinSeverity, values(policy.OK, policy.Warning, policy.Critical)...)),
 		)
 	}
 	kinds := slices.DeleteFunc(alert.Kinds(), func(k alert.Kind) bool { return !n.has(string(k)) })

@@ -18,7 +18,7 @@ func (r *settingsReader) audit(n *yamlNode) {
 	a := &r.s.Audit
 	r.object(n, "audit",
 		optional("keep", r.duration(&a.Keep, time.Hour, 3650*24*time.Hour)),
-		optional("most", integer(r.decoder, &a.Most, 100, 10_000_000)),
+		optional("most", r.integer(&a.Most, 100, 10_000_000)),
 		optional("syslog", r.syslog(&a.Syslog)),
 	)
 }

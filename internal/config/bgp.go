@@ -136,7 +136,7 @@ func routerSites(peers map[policy.SiteID][]BGPPeer) map[netip.Addr][]policy.Site
 	return sites
 }
 
-func (r *settingsReader) asn(dst *uint32) decodeFunc { return integer(r.decoder, dst, 1, maxASN) }
+func (r *settingsReader) asn(dst *uint32) decodeFunc { return r.integer(dst, 1, maxASN) }
 
 // bgpPeers are the routers of all sites and nodes.
 type bgpPeers struct {

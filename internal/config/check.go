@@ -87,9 +87,9 @@ func (r *settingsReader) readCheck(c *check, kinds []key) *check {
 		optional("interval", r.duration(&c.interval, 100*time.Millisecond, time.Hour)),
 		optional("timeout", r.duration(&timeout, 10*time.Millisecond, time.Minute)),
 		optional("jitter", r.jitter(&jitter, c)),
-		optional("attempts", integer(r.decoder, &c.attempts, 1, probe.DefaultAttempts)),
-		optional("fall", integer(r.decoder, &c.fall, 1, 100)),
-		optional("rise", integer(r.decoder, &c.rise, 1, 1000)),
+		optional("attempts", r.integer(&c.attempts, 1, probe.DefaultAttempts)),
+		optional("fall", r.integer(&c.fall, 1, 100)),
+		optional("rise", r.integer(&c.rise, 1, 1000)),
 	)
 	if !r.object(c.at, "check", keys...) {
 		return nil

@@ -29,13 +29,13 @@ func (r *settingsReader) http(n *yamlNode) *probe.HTTP {
 	var tls *probe.TLS
 	r.object(n, "check.http",
 		required("url", r.url(&h.URL)),
-		optional("method", oneOf(r.decoder, &h.Method, values("GET", "HEAD", "OPTIONS", "POST")...)),
+		optional("method", r.oneOf(&h.Method, values("GET", "HEAD", "OPTIONS", "POST")...)),
 		optional("host", r.text(&h.Host)),
 		optional("headers", func(v *yamlNode) { h.Headers = r.headers(v) }),
 		optional("expect", r.statuses(&h.Expect)),
 		optional("body", r.regexp(&h.Body)),
 		optional("tls", func(v *yamlNode) { tls = r.tls(v) }),
-		optional("follow_redirects", integer(r.decoder, &h.FollowRedirects, 0, 10)),
+		optional("follow_redirects", r.integer(&h.FollowRedirects, 0, 10)),
 		optional("new_connection", r.boolean(&newConnection)),
 		optional("proxy_protocol", r.proxyProtocol(&h.Proxy)),
 	)
@@ -66,7 +66,7 @@ func (r *settingsReader) warnUnreadableBody(n *yamlNode, h *probe.HTTP) {
 
 func (r *settingsReader) proxyProtocol(dst *probe.ProxyProtocol) decodeFunc {
 	type version = choice[probe.ProxyProtocol]
-	return oneOf(r.decoder, dst, version{"off", 0}, version{"v1", probe.ProxyV1}, version{"v2", probe.ProxyV2})
+	return r.oneOf(dst, version{"off", 0}, version{"v1", probe.ProxyV1}, version{"v2", probe.ProxyV2})
 }
 
 func (r *settingsReader) headers(n *yamlNode) map[string]string {
@@ -141,7 +141,7 @@ func (r *settingsReader) requireBoth(n *yamlNode, a, b string) {
 func (r *settingsReader) tcp(n *yamlNode) *probe.TCP {
 	t := new(probe.TCP)
 	r.object(n, "check.tcp",
-		required("port", integer(r.decoder, &t.Port, 1, 65535)),
+		required("port", r.integer(&t.Port, 1, 65535)),
 		optional("tls", func(v *yamlNode) { t.TLS = r.tls(v) }),
 		optional("send", r.text(&t.Send)),
 		optional("expect", r.regexp(&t.Expect)),
@@ -153,7 +153,7 @@ func (r *settingsReader) tcp(n *yamlNode) *probe.TCP {
 func (r *settingsReader) icmp(n *yamlNode) *probe.ICMP {
 	i := new(probe.ICMP)
 	r.object(n, "check.icmp",
-		optional("size", integer(r.decoder, &i.Size, 24, 1400)),
+		optional("size", r.integer(&i.Size, 24, 1400)),
 	)
 	return i
 }
@@ -162,10 +162,10 @@ func (r *settingsReader) dnsCheck(n *yamlNode) *probe.DNS {
 	c := new(probe.DNS)
 	r.object(n, "check.dns",
 		required("name", r.domain(&c.Name)),
-		optional("type", dnsWord(r, &c.Type, "record type", dns.StringToType)),
-		optional("port", integer(r.decoder, &c.Port, 1, 65535)),
+		optional("type", r.dnsWord(&c.Type, "record type", dns.StringToType)),
+		optional("port", r.integer(&c.Port, 1, 65535)),
 		optional("tcp", r.boolean(&c.TCP)),
-		optional("rcode", dnsWord(r, &c.Rcode, "rcode", dns.StringToRcode)),
+		optional("rcode", r.dnsWord(&c.Rcode, "rcode", dns.StringToRcode)),
 		optional("answer", func(v *yamlNode) {
 			r.eachItem(v, "record data as in a zone file", true, r.withText(func(_ *yamlNode, text string) { c.Answer = append(c.Answer, text) }))
 		}),
@@ -175,7 +175,7 @@ func (r *settingsReader) dnsCheck(n *yamlNode) *probe.DNS {
 
 // dnsWord reads a name from a table of the DNS protocol, such as a record type. Upper and lower
 // case are equal. object names the table in errors.
-func dnsWord[T any](r *settingsReader, dst *string, object string, table map[string]T) decodeFunc {
+func (r *settingsReader) dnsWord[T any](dst *string, object string, table map[string]T) decodeFunc {
 	return r.withText(func(n *yamlNode, text string) {
 		word, hint := strings.ToUpper(text), ""
 		if _, known := table[word]; known {

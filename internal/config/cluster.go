@@ -26,16 +26,16 @@ func (r *settingsReader) cluster(n *yamlNode) {
 	c, s := r.s.Policy, r.s
 	r.object(n, "cluster",
 		optional("name", r.name(&c.Cluster, "cluster")),
-		optional("port", integer(r.decoder, &s.Cluster.Port, 1, 65535)),
-		optional("store_port", integer(r.decoder, &s.Cluster.StorePort, 1, 65535)),
-		optional("stamp_port", integer(r.decoder, &s.Cluster.StampPort, 1, 65535)),
+		optional("port", r.integer(&s.Cluster.Port, 1, 65535)),
+		optional("store_port", r.integer(&s.Cluster.StorePort, 1, 65535)),
+		optional("stamp_port", r.integer(&s.Cluster.StampPort, 1, 65535)),
 		optional("keys_file", r.file(&s.Cluster.KeysFile)),
 		optional("rejoin_after", r.duration(&c.RejoinAfter, time.Second, 30*24*time.Hour)),
-		optional("cold_start", oneOf(r.decoder, &c.ColdStart,
+		optional("cold_start", r.oneOf(&c.ColdStart,
 			choice[policy.ColdStart]{"wait", policy.ColdStartWait},
 			choice[policy.ColdStart]{"serve", policy.ColdStartServe})),
 		optional("vote_ttl", r.duration(&c.VoteTTL, time.Second, time.Minute)),
-		optional("observers", integer(r.decoder, &c.Observers, 1, 16)),
+		optional("observers", r.integer(&c.Observers, 1, 16)),
 		optional("drills", r.boolean(&c.Drills)),
 	)
 }

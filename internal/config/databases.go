@@ -22,7 +22,7 @@ func (r *settingsReader) databasesSection(n *yamlNode) {
 	r.eachNamed(n, "database", func(name string, v *yamlNode) {
 		d, before := database.Config{Name: name}, len(r.errors)
 		r.object(v, "databases.NAME",
-			required("engine", oneOf(r.decoder, &d.Engine, values(database.Engines()...)...)),
+			required("engine", r.oneOf(&d.Engine, values(database.Engines()...)...)),
 			optional("credentials_file", r.file(&d.CredentialsFile)),
 			required("members", func(v *yamlNode) {
 				r.eachItem(v, "members: {site: ..., address: ...}", false, func(v *yamlNode) { r.databaseMember(&d, v) })

@@ -37,7 +37,7 @@ func (r *settingsReader) datasetsSection(n *yamlNode) {
 			optional("full", r.schedule(&d.Full)),
 			optional("rpo", r.duration(&d.RPO, time.Second, 365*24*time.Hour)),
 			optional("exclude", r.patterns(&d.Exclude)),
-			optional("deletes", oneOf(r.decoder, &d.Deletes, choice[bool]{"keep", false}, choice[bool]{"propagate", true})),
+			optional("deletes", r.oneOf(&d.Deletes, choice[bool]{"keep", false}, choice[bool]{"propagate", true})),
 			optional("max_change", r.percent(&d.MaxChange)),
 			optional("trash", r.duration(&d.Trash, time.Hour, 3650*24*time.Hour)),
 			optional("bandwidth", r.bandwidth(&d.Bandwidth)),

@@ -17,17 +17,17 @@ func (r *settingsReader) dns(n *yamlNode) {
 		optional("secondaries", r.dnsSecondaries),
 		optional("zones", r.zonesList),
 		optional("updates", r.dnsUpdates),
-		optional("resolvers", distinct(r.decoder, &r.s.Hosts.Resolver.Servers, "addresses of resolvers", true, func(dst *netip.AddrPort) decodeFunc { return r.addrPort(dst, 53) })),
-		optional("edns_size", integer(r.decoder, &c.EDNSSize, 512, 4096)),
+		optional("resolvers", r.distinct(&r.s.Hosts.Resolver.Servers, "addresses of resolvers", true, func(dst *netip.AddrPort) decodeFunc { return r.addrPort(dst, 53) })),
+		optional("edns_size", r.integer(&c.EDNSSize, 512, 4096)),
 		optional("tcp", r.dnsTCP),
 		optional("rate_limit", r.dnsRateLimit),
-		optional("threads", integer(r.decoder, &c.Threads, 1, 256)),
+		optional("threads", r.integer(&c.Threads, 1, 256)),
 		optional("version", r.textUpTo(&c.Version, 255)),
 		optional("hide_version", r.boolean(&c.HideVersion)),
 		optional("server_id", r.textUpTo(&c.ServerID, 255)),
 		optional("nsid", r.textUpTo(&c.NSID, 255)),
 		optional("ecs", func(v *yamlNode) {
-			r.object(v, "dns.ecs", required("trusted", distinct(r.decoder, &c.ECSTrusted, "networks of resolvers", true, r.prefix)))
+			r.object(v, "dns.ecs", required("trusted", r.distinct(&c.ECSTrusted, "networks of resolvers", true, r.prefix)))
 		}),
 	)
 	r.zonesInvalid = r.zonesInvalid || !ok
@@ -37,8 +37,8 @@ func (r *settingsReader) dns(n *yamlNode) {
 func (r *settingsReader) dnsTCP(n *yamlNode) {
 	c := &r.s.DNS.TCP
 	r.object(n, "dns.tcp",
-		optional("max_connections", integer(r.decoder, &c.MaxConns, 1, 1_000_000)),
-		optional("max_per_source", integer(r.decoder, &c.MaxPerSource, 1, 1_000_000)),
+		optional("max_connections", r.integer(&c.MaxConns, 1, 1_000_000)),
+		optional("max_per_source", r.integer(&c.MaxPerSource, 1, 1_000_000)),
 		optional("idle", r.duration(&c.Idle, 100*time.Millisecond, time.Hour)),
 	)
 	if c.MaxConns > 0 && c.MaxPerSource > c.MaxConns {
@@ -52,8 +52,8 @@ func (r *settingsReader) dnsRateLimit(n *yamlNode) {
 	switch {
 	case n.kind == mapping:
 		r.object(n, "dns.rate_limit",
-			optional("responses", integer(r.decoder, &c.Responses, 1, dnsserver.MaxResponses)),
-			optional("exempt", distinct(r.decoder, &c.Exempt, "networks of clients", true, r.prefix)),
+			optional("responses", r.integer(&c.Responses, 1, dnsserver.MaxResponses)),
+			optional("exempt", r.distinct(&c.Exempt, "networks of clients", true, r.prefix)),
 		)
 	case n.text == "off":
 		c.Off = true

@@ -14,7 +14,7 @@ const maxZoneKeys = 4
 // dnssec reads dns.zones.dnssec. The files are read later, see readZoneKeys.
 func (r *settingsReader) dnssec(z *zones.Spec) decodeFunc {
 	return func(n *yamlNode) {
-		r.object(n, "dns.zones.dnssec", required("keys", distinct(r.decoder, &z.KeyFiles, "names of key files", true, r.zoneKeyFile)))
+		r.object(n, "dns.zones.dnssec", required("keys", r.distinct(&z.KeyFiles, "names of key files", true, r.zoneKeyFile)))
 		if len(z.KeyFiles) > maxZoneKeys {
 			r.errorf(n.get("keys"), "found %d keys, expected at most %d", len(z.KeyFiles), maxZoneKeys)
 		}

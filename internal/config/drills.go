@@ -24,7 +24,7 @@ func (r *settingsReader) drill(n *yamlNode, name string) {
 		required("node", r.nodeRef((*string)(&d.Node))),
 		required("dir", r.file(&d.Dir)),
 		optional("schedule", r.schedule(&d.Schedule)),
-		optional("gateways", distinct(r.decoder, &d.Gateways, "addresses with the length of their network", true, r.gateway)),
+		optional("gateways", r.distinct(&d.Gateways, "addresses with the length of their network", true, r.gateway)),
 		optional("start", func(v *yamlNode) { d.Start = r.argv(v) }),
 		optional("queries", func(v *yamlNode) {
 			r.eachNamed(v, "database", func(database string, v *yamlNode) {

@@ -41,8 +41,8 @@ func (r *settingsReader) endpoint(s *policy.Service, taken map[netip.Addr]bool, 
 		}),
 		optional("host", r.domain(&e.Host)),
 		optional("check_address", r.sampleCheckAddress), // read below, because it depends on the sites
-		optional("up_if", oneOf(r.decoder, &anyUp, choice[bool]{"all", false}, choice[bool]{"any", true})),
-		optional("weight", integer(r.decoder, &e.Weight, 0, 1_000_000)),
+		optional("up_if", r.oneOf(&anyUp, choice[bool]{"all", false}, choice[bool]{"any", true})),
+		optional("weight", r.integer(&e.Weight, 0, 1_000_000)),
 	)
 	if n.kind != mapping {
 		return

@@ -17,8 +17,8 @@ func (r *settingsReader) failover(n *yamlNode) *database.Failover {
 	f := &database.Failover{After: 2 * time.Second, MaxPerHour: 3}
 	r.object(n, "databases.NAME.failover",
 		optional("after", r.duration(&f.After, time.Second, 30*time.Second)),
-		optional("without_replica", oneOf(r.decoder, &f.NeverAlone, choice[bool]{"continue", false}, choice[bool]{"wait", true})),
-		optional("max_per_hour", integer(r.decoder, &f.MaxPerHour, 1, 1000)),
+		optional("without_replica", r.oneOf(&f.NeverAlone, choice[bool]{"continue", false}, choice[bool]{"wait", true})),
+		optional("max_per_hour", r.integer(&f.MaxPerHour, 1, 1000)),
 	)
 	return f
 }

@@ -21,7 +21,7 @@ func (r *settingsReader) follows(s *policy.Service, n *yamlNode) {
 				r.knows(v, "database", s.Follows.Database, words.Each(r.s.Databases.Databases, func(d database.Config) string { return d.Name }))
 			}
 		}),
-		optional("role", oneOf(r.decoder, &s.Follows.Replica, choice[bool]{"primary", false}, choice[bool]{"replica", true})),
+		optional("role", r.oneOf(&s.Follows.Replica, choice[bool]{"primary", false}, choice[bool]{"replica", true})),
 	)
 }
 

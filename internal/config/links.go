@@ -61,7 +61,7 @@ func (r *settingsReader) linksSection(n *yamlNode) {
 					r.expected(v, "two different sites")
 				}
 			}),
-			optional("kind", oneOf(r.decoder, &l.Kind, values("dwdm", "leased-line", "sd-wan", "vpn", "internet")...)),
+			optional("kind", r.oneOf(&l.Kind, values("dwdm", "leased-line", "sd-wan", "vpn", "internet")...)),
 			optional("rtt", r.duration(&l.Budget.RTT, 100*time.Microsecond, link.MaxRTT)),
 			optional("jitter", r.duration(&l.Budget.Jitter, 100*time.Microsecond, link.MaxJitter)),
 			optional("loss", func(v *yamlNode) {

@@ -30,7 +30,7 @@ func (r *settingsReader) libvirt(dst *machine.URI) decodeFunc {
 // machineSource returns the machine with a name, or those that match patterns. The node or the site of from must be read already.
 func (r *settingsReader) machineSource(n *yamlNode, from replication.Location) *replication.Machine {
 	m := &replication.Machine{Hypervisors: map[string]machine.URI{}}
-	distinct(r.decoder, &m.Patterns, "patterns", true, r.text)(n)
+	r.distinct(&m.Patterns, "patterns", true, r.text)(n)
 	m.Name = strings.Join(m.Patterns, " ")
 	if len(m.Patterns) == 1 && !strings.ContainsAny(m.Name, "*?") {
 		m.Patterns = nil
@@ -71,7 +71,7 @@ func (r *settingsReader) machineKeys(d *replication.Dataset, datasets *yamlNode)
 	}
 	return []key{
 		only("skip_disks", func(n *yamlNode, m *replication.Machine) {
-			distinct(r.decoder, &m.SkipDisks, "devices such as vdb", true, r.text)(n)
+			r.distinct(&m.SkipDisks, "devices such as vdb", true, r.text)(n)
 		}),
 		only("checkpoints", func(n *yamlNode, m *replication.Machine) {
 			used := true
@@ -79,7 +79,7 @@ func (r *settingsReader) machineKeys(d *replication.Dataset, datasets *yamlNode)
 			m.NoCheckpoints = !used
 		}),
 		only("after", func(n *yamlNode, m *replication.Machine) {
-			distinct(r.decoder, &m.After, "datasets", true, func(dst *string) decodeFunc { return r.machineRef(dst, datasets) })(n)
+			r.distinct(&m.After, "datasets", true, func(dst *string) decodeFunc { return r.machineRef(dst, datasets) })(n)
 		}),
 		only("ready", func(n *yamlNode, m *replication.Machine) {
 			c, address := r.siteCheck(n)
@@ -167,9 +167,9 @@ func (r *settingsReader) machinePlaceKeys(p *machine.Place) []key {
 	return []key{
 		optional("pool", r.text(&p.Pool)),
 		optional("networks", func(n *yamlNode) { p.Networks = r.networks(n) }),
-		optional("cpus", integer(r.decoder, &p.CPUs, 1, 4096)),
+		optional("cpus", r.integer(&p.CPUs, 1, 4096)),
 		optional("memory", r.memory(&p.Memory)),
-		optional("allow", distinct(r.decoder, &p.Allow, "elements", true, r.elementName)),
+		optional("allow", r.distinct(&p.Allow, "elements", true, r.elementName)),
 	}
 }
 

@@ -17,10 +17,10 @@ const sharedStore = "let all sites write to one shared store, such as a bucket, 
 func (r *settingsReader) needs(s *policy.Service, n *yamlNode) {
 	ok := r.object(n, "services.NAME.needs",
 		optional("databases", func(v *yamlNode) {
-			distinct(r.decoder, &s.Needs.Databases, "names of databases", false, r.databaseRef)(v)
+			r.distinct(&s.Needs.Databases, "names of databases", false, r.databaseRef)(v)
 			s.Return.Policy = policy.ReturnManual
 		}),
-		optional("datasets", distinct(r.decoder, &s.Needs.Datasets, "names of datasets", false, func(dst *string) decodeFunc {
+		optional("datasets", r.distinct(&s.Needs.Datasets, "names of datasets", false, func(dst *string) decodeFunc {
 			return r.name(dst, "dataset")
 		})),
 	)

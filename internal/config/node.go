@@ -26,7 +26,7 @@ func (r *settingsReader) node(n *yamlNode) {
 
 func (r *settingsReader) observe(n *yamlNode) {
 	r.object(n, "observe",
-		optional("compare", distinct(r.decoder, &r.s.Compare, "addresses of live DNS servers", false,
+		optional("compare", r.distinct(&r.s.Compare, "addresses of live DNS servers", false,
 			func(a *netip.AddrPort) decodeFunc { return r.addrPort(a, 53) })),
 	)
 	if !r.s.Observe {

@@ -69,8 +69,8 @@ func (r *settingsReader) nodesSection(n *yamlNode) {
 			required("site", r.siteRef(&m.Site)),
 			optional("address", r.address(&m.Address)),
 			optional("listen", r.address(&m.Listen)),
-			optional("port", integer(r.decoder, &m.Port, 1, 65535)),
-			optional("store_port", integer(r.decoder, &m.StorePort, 1, 65535)),
+			optional("port", r.integer(&m.Port, 1, 65535)),
+			optional("store_port", r.integer(&m.StorePort, 1, 65535)),
 			optional("public_key", r.publicKey(&m.PublicKey)),
 			optional("roles", r.roles(&m.Roles)),
 			optional("libvirt", r.libvirt(&m.Libvirt)),
@@ -186,7 +186,7 @@ func (r *settingsReader) roles(dst *Roles) decodeFunc {
 		*dst = Roles{}
 		r.eachItem(n, "roles: "+strings.Join(all, ", "), false, func(v *yamlNode) {
 			var role *bool
-			oneOf(r.decoder, &role, dst.choices()...)(v)
+			r.oneOf(&role, dst.choices()...)(v)
 			if role == nil {
 				return
 			}

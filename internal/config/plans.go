@@ -25,14 +25,14 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 		var datasets []string
 		p := plan.Plan{Name: name, RollbackAfter: defaultRollbackAfter, Timeout: defaultStepTimeout}
 		r.object(v, "plans.NAME",
-			required("from", distinct(r.decoder, &p.From, "sites of one metro", true, r.siteRef)),
+			required("from", r.distinct(&p.From, "sites of one metro", true, r.siteRef)),
 			required("to", r.siteRef(&p.To)),
 			required("services", func(v *yamlNode) { r.planServices(&p, v) }), // depends on from
-			optional("datasets", distinct(r.decoder, &datasets, "names of datasets", true, r.datasetRef)),
+			optional("datasets", r.distinct(&datasets, "names of datasets", true, r.datasetRef)),
 			optional("group", r.name(&p.Group, "group")),
-			optional("after", distinct(r.decoder, &p.After, "names of plans", true, func(dst *string) decodeFunc { return r.planRef(dst, n) })),
+			optional("after", r.distinct(&p.After, "names of plans", true, func(dst *string) decodeFunc { return r.planRef(dst, n) })),
 			optional("rto", r.duration(&p.RTO, time.Second, 365*24*time.Hour)),
-			optional("approvals", integer(r.decoder, &p.Approvals, 1, plan.MaxApprovals)),
+			optional("approvals", r.integer(&p.Approvals, 1, plan.MaxApprovals)),
 			optional("compare", r.boolean(&p.Compare)),
 			optional("rollback_after", r.duration(&p.RollbackAfter, 10*time.Second, 24*time.Hour)),
 			optional("timeout", r.duration(&p.Timeout, 10*time.Second, 24*time.Hour)),
@@ -60,7 +60,7 @@ func (r *settingsReader) plansSection(n *yamlNode) {
 func (r *settingsReader) planServices(p *plan.Plan, n *yamlNode) {
 	n.accepts(wordsForm("all"))
 	if n.kind != scalar || n.text != "all" {
-		distinct(r.decoder, &p.Services, "names of services", true, r.serviceRef)(n)
+		r.distinct(&p.Services, "names of services", true, r.serviceRef)(n)
 		return
 	}
 	if r.servicesInvalid || len(p.From) == 0 {

@@ -71,7 +71,7 @@ func (r *settingsReader) backupSource(n *yamlNode) *replication.Database {
 
 func (r *settingsReader) slotLimit(n *yamlNode, p *replication.Points) {
 	var gib int
-	integer(r.decoder, &gib, 1, 1_000_000)(n)
+	r.integer(&gib, 1, 1_000_000)(n)
 	if p != nil && p.Database != nil {
 		p.Database.SlotLimit = uint64(gib) << 30
 	} else {
@@ -86,7 +86,7 @@ func (r *settingsReader) inexactTables(n *yamlNode, p *replication.Points) {
 	} else {
 		r.errorf(n, "has no meaning without a database of MariaDB")
 	}
-	distinct(r.decoder, tables, "names of tables", true, func(dst *string) decodeFunc {
+	r.distinct(tables, "names of tables", true, func(dst *string) decodeFunc {
 		return r.withText(func(v *yamlNode, name string) {
 			*dst = name
 			if !strings.Contains(name, ".") {
@@ -112,7 +112,7 @@ func (r *settingsReader) snapshotCommand(n *yamlNode, p *replication.Points, set
 
 func (r *settingsReader) retention(n *yamlNode, p *replication.Points) {
 	var keep backup.Retention
-	count := func(dst *int) decodeFunc { return integer(r.decoder, dst, 0, 10_000) }
+	count := func(dst *int) decodeFunc { return r.integer(dst, 0, 10_000) }
 	r.object(n, "datasets.NAME.retention",
 		optional("last", count(&keep.Last)),
 		optional("hourly", count(&keep.Hourly)),

@@ -75,7 +75,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 	r.addStandaloneDefaults(root)
 	r.object(root, "",
 		optional("node", r.node),
-		optional("mode", oneOf(r.decoder, &r.s.Observe, choice[bool]{"serve", false}, choice[bool]{"observe", true})),
+		optional("mode", r.oneOf(&r.s.Observe, choice[bool]{"serve", false}, choice[bool]{"observe", true})),
 		optional("observe", r.observe),
 		optional("cluster", r.cluster),
 		optional("sites", r.sitesSection),
@@ -86,7 +86,7 @@ func (r *settingsReader) readAll(root *yamlNode) {
 		optional("api", r.api),
 		optional("dns", r.dns),
 		optional("haproxy_agent", func(v *yamlNode) {
-			r.object(v, "haproxy_agent", required("port", integer(r.decoder, &r.s.AgentPort, 1, 65535)))
+			r.object(v, "haproxy_agent", required("port", r.integer(&r.s.AgentPort, 1, 65535)))
 		}),
 		optional("databases", r.databasesSection),
 		optional("defaults", func(*yamlNode) {}), // read as a part of each service

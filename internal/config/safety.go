@@ -16,7 +16,7 @@ func (r *settingsReader) safety(n *yamlNode) {
 		}
 		r.object(v, "safety.NAME",
 			optional("assert", func(v *yamlNode) { r.assertion(&rule, v) }),
-			optional("gate", oneOf(r.decoder, &rule.GateOpen, choice[bool]{"open", true}, choice[bool]{"closed", false})),
+			optional("gate", r.oneOf(&rule.GateOpen, choice[bool]{"open", true}, choice[bool]{"closed", false})),
 		)
 		if v.kind == mapping && v.has("assert") == v.has("gate") {
 			r.errorf(v, "expected exactly one of assert and gate")
@@ -28,7 +28,7 @@ func (r *settingsReader) safety(n *yamlNode) {
 func (r *settingsReader) assertion(rule *policy.Rule, n *yamlNode) {
 	r.object(n, "safety.NAME.assert",
 		required("service", r.serviceRef(&rule.Service)),
-		required("at_least", integer(r.decoder, &rule.AtLeast, 1, 1000)),
+		required("at_least", r.integer(&rule.AtLeast, 1, 1000)),
 	)
 	if rule.Service == "" {
 		return

@@ -49,7 +49,7 @@ func (d *decoder) withText(read func(n *yamlNode, text string)) decodeFunc {
 
 // distinct returns a decodeFunc for a list of different values. single allows a value without a
 // list.
-func distinct[T comparable](d *decoder, dst *[]T, items string, single bool, read func(*T) decodeFunc) decodeFunc {
+func (d *decoder) distinct[T comparable](dst *[]T, items string, single bool, read func(*T) decodeFunc) decodeFunc {
 	return func(n *yamlNode) {
 		d.eachItem(n, items, single, func(v *yamlNode) {
 			var one, invalid T
@@ -80,7 +80,7 @@ func (d *decoder) boolean(dst *bool) decodeFunc {
 }
 
 // integer reads a whole number from least to most.
-func integer[T ~int | ~uint8 | ~uint16 | ~uint32](d *decoder, dst *T, least, most int) decodeFunc {
+func (d *decoder) integer[T ~int | ~uint8 | ~uint16 | ~uint32](dst *T, least, most int) decodeFunc {
 	return func(n *yamlNode) {
 		n.accepts(form{Type: "integer", Minimum: &least, Maximum: &most})
 		v, err := strconv.Atoi(n.text)
@@ -113,7 +113,7 @@ func values[T any](all ...T) []choice[T] {
 }
 
 // oneOf reads one of a few words.
-func oneOf[T any](d *decoder, dst *T, choices ...choice[T]) decodeFunc {
+func (d *decoder) oneOf[T any](dst *T, choices ...choice[T]) decodeFunc {
 	return func(n *yamlNode) {
 		texts := words.Each(choices, func(c choice[T]) string { return c.text })
 		n.accepts(wordsForm(texts...))

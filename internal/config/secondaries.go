@@ -29,8 +29,8 @@ func (r *settingsReader) dnsSecondaries(n *yamlNode) {
 	r.eachNamed(n, "secondary", func(name string, v *yamlNode) {
 		s := &transfer.Secondary{Name: name}
 		ok := r.object(v, "dns.secondaries.NAME",
-			optional("addresses", distinct(r.decoder, &s.Addresses, "addresses of servers", true, r.secondaryAddress)),
-			optional("allow", distinct(r.decoder, &s.Allow, "networks of servers", true, r.prefix)),
+			optional("addresses", r.distinct(&s.Addresses, "addresses of servers", true, r.secondaryAddress)),
+			optional("allow", r.distinct(&s.Allow, "networks of servers", true, r.prefix)),
 			optional("tsig_file", r.file(&s.KeyFile)),
 		)
 		if ok && !v.has("addresses") && !v.has("allow") {
@@ -54,7 +54,7 @@ func (r *settingsReader) secondaryAddress(dst *netip.AddrPort) decodeFunc {
 func (r *settingsReader) zoneSecondaries(zone *string) decodeFunc {
 	return func(n *yamlNode) {
 		var names []string
-		distinct(r.decoder, &names, "names of secondaries", true, func(dst *string) decodeFunc {
+		r.distinct(&names, "names of secondaries", true, func(dst *string) decodeFunc {
 			return r.withText(func(v *yamlNode, name string) {
 				if r.knows(v, "secondary", name, slices.Sorted(maps.Keys(r.secondaries))) {
 					*dst = name

@@ -41,14 +41,14 @@ func (r *settingsReader) service(name string, n *yamlNode) {
 	var endpoints []*yamlNode
 	ok := r.object(n, "services.NAME",
 		required("names", func(v *yamlNode) { r.serviceNames(&s, v) }),
-		optional("steer", oneOf(r.decoder, &s.Steer, values(policy.Failover, policy.ActiveActive, policy.Weighted, policy.Nearest)...)),
-		optional("order", oneOf(r.decoder, &s.ByRole, choice[bool]{"endpoints", false}, choice[bool]{"roles", true})),
-		optional("pick_by", oneOf(r.decoder, &s.PickBy, values(policy.PickByTurn, policy.PickByQueryID, policy.PickByClient)...)),
+		optional("steer", r.oneOf(&s.Steer, values(policy.Failover, policy.ActiveActive, policy.Weighted, policy.Nearest)...)),
+		optional("order", r.oneOf(&s.ByRole, choice[bool]{"endpoints", false}, choice[bool]{"roles", true})),
+		optional("pick_by", r.oneOf(&s.PickBy, values(policy.PickByTurn, policy.PickByQueryID, policy.PickByClient)...)),
 		optional("follows", func(v *yamlNode) { r.follows(&s, v) }), // sets the default of ttl
 		optional("ttl", r.seconds(&s.TTL, time.Second, longestTTL)),
 		optional("ttl_floor", r.seconds(&s.TTLFloor, time.Second, longestTTL)),
-		optional("all_down", oneOf(r.decoder, &s.AllDown, values(policy.AllDownLast, policy.AllDownAll, policy.AllDownPrimary, policy.AllDownServfail)...)),
-		optional("min_healthy", integer(r.decoder, &s.MinHealthy, 1, 1000)),
+		optional("all_down", r.oneOf(&s.AllDown, values(policy.AllDownLast, policy.AllDownAll, policy.AllDownPrimary, policy.AllDownServfail)...)),
+		optional("min_healthy", r.integer(&s.MinHealthy, 1, 1000)),
 		optional("check", func(v *yamlNode) { check = r.check(v) }),
 		required("endpoints", func(v *yamlNode) {
 			r.eachItem(v, "endpoints: {site: ..., address: ...}", false, func(v *yamlNode) { endpoints = append(endpoints, v) })
@@ -96,10 +96,10 @@ func (r *settingsReader) serviceNames(s *policy.Service, n *yamlNode) {
 func (r *settingsReader) returnPolicy(s *policy.Service, n *yamlNode) {
 	ret := &s.Return
 	r.object(n, "services.NAME.return",
-		optional("policy", oneOf(r.decoder, &ret.Policy, values(policy.ReturnHold, policy.ReturnManual, policy.ReturnRamp)...)),
+		optional("policy", r.oneOf(&ret.Policy, values(policy.ReturnHold, policy.ReturnManual, policy.ReturnRamp)...)),
 		optional("hold", r.duration(&ret.Hold, 0, 24*time.Hour)),
 		optional("over", r.duration(&ret.Over, time.Second, 24*time.Hour)),
-		optional("after_site_loss", oneOf(r.decoder, &ret.AfterSiteLossSame, choice[bool]{"manual", false}, choice[bool]{"same", true})),
+		optional("after_site_loss", r.oneOf(&ret.AfterSiteLossSame, choice[bool]{"manual", false}, choice[bool]{"same", true})),
 	)
 	r.reject(n, "hold", ret.Policy != policy.ReturnHold, "requires policy: hold")
 	r.reject(n, "over", ret.Policy != policy.ReturnRamp, "requires policy: ramp")

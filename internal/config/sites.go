@@ -16,7 +16,7 @@ func (r *settingsReader) sitesSection(n *yamlNode) {
 		r.siteNames = append(r.siteNames, name)
 		r.object(v, "sites.NAME",
 			required("metro", r.name((*string)(&site.Metro), "metro")),
-			optional("role", oneOf(r.decoder, &site.Role, values(policy.Production, policy.Standby, policy.Witness)...)),
+			optional("role", r.oneOf(&site.Role, values(policy.Production, policy.Standby, policy.Witness)...)),
 			optional("networks", func(v *yamlNode) {
 				r.eachItem(v, "networks such as 10.1.0.0/16", true, func(v *yamlNode) {
 					r.network(site, networks, v)

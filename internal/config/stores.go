@@ -29,7 +29,7 @@ func (r *settingsReader) storesSection(n *yamlNode) {
 			optional("shared", r.boolean(&s.Shared)),
 			optional("s3", func(v *yamlNode) { r.s3(&s.S3, v) }),
 			optional("lock", r.duration(&lock.Period, time.Minute, 3650*24*time.Hour)),
-			optional("lock_mode", oneOf(r.decoder, &lock.Governance, choice[bool]{"compliance", false}, choice[bool]{"governance", true})),
+			optional("lock_mode", r.oneOf(&lock.Governance, choice[bool]{"compliance", false}, choice[bool]{"governance", true})),
 		)
 		if v.kind != mapping {
 			return
@@ -91,7 +91,7 @@ func (r *settingsReader) s3(s *store.S3, n *yamlNode) {
 		}),
 		optional("region", r.text(&s.Region)),
 		optional("ca_file", r.file(&s.CAFile)),
-		optional("style", oneOf(r.decoder, &s.VirtualHost, choice[bool]{"path", false}, choice[bool]{"virtual-host", true})),
+		optional("style", r.oneOf(&s.VirtualHost, choice[bool]{"path", false}, choice[bool]{"virtual-host", true})),
 	)
 	r.reject(n, "profile", !n.has("credentials_file"), `requires "credentials_file": the role of the host has no profiles`)
 	r.reject(n, "bucket", strings.Contains(s.Bucket, "/"), "found %s, expected the name of a bucket without a folder: datasets name folders", s.Bucket)

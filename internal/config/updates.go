@@ -23,7 +23,7 @@ func (r *settingsReader) dnsUpdates(n *yamlNode) {
 		var names []string
 		r.object(v, "dns.updates.NAME",
 			required("tsig_file", r.file(&g.KeyFile)),
-			required("txt", distinct(r.decoder, &names, "names of TXT records", true, r.textName)),
+			required("txt", r.distinct(&names, "names of TXT records", true, r.textName)),
 		)
 		for _, text := range names {
 			g.Zones[text], _ = closestZone(r.zoneSet, text)

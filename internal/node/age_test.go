@@ -162,7 +162,7 @@ func cpuTime() time.Duration {
 func (c *agingCluster) checkHistory(n *Node, lastDrill string) {
 	t, ctx := c.t, c.t.Context()
 	digest := func(n *Node) string {
-		text, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) string { return fmt.Sprint(l.Replica.Digest()) })
+		text, err := n.loop.query(ctx, func(l *loop, _ time.Time) string { return fmt.Sprint(l.Replica.Digest()) })
 		c.check(err)
 		return text
 	}

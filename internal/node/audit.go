@@ -221,7 +221,7 @@ func auditVerdict(list []cluster.Verdict) api.AuditVerdict {
 
 // auditEntries returns all audit records on this node.
 func (n *Node) auditEntries(ctx context.Context) ([]policy.Entry, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.Replica.AuditEntries() })
+	return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.Replica.AuditEntries() })
 }
 
 // Audit implements api.Backend.

@@ -17,7 +17,7 @@ import (
 func (n *Node) ClusterStatus(ctx context.Context) (api.ClusterStatus, error) {
 	entries, parked := map[policy.Kind]int{}, 0
 	var revoked []api.RevocationStatus
-	d, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) policy.Status {
+	d, err := n.loop.query(ctx, func(l *loop, now time.Time) policy.Status {
 		for s := range l.Replica.Entries() {
 			entries[s.Entry.Kind]++
 		}

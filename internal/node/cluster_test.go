@@ -471,11 +471,11 @@ func TestReportSections(t *testing.T) {
 		{Node: "r1", Value: []byte(`{"format": 2, "parts": {"bgp": {"routes": 3}}}`)},
 	})
 	type bgp struct{ Routes int }
-	if list := sections[bgp](&r, "bgp"); len(list) != 1 || list[0].Node != "a1" || list[0].Value.Routes != 2 {
+	if list := r.sections[bgp]("bgp"); len(list) != 1 || list[0].Node != "a1" || list[0].Value.Routes != 2 {
 		t.Errorf("found %+v, expected the 2 routes of a1", list)
 	}
 	r.setNodes(&config.Settings{Nodes: []config.Node{{Name: "b1"}}})
-	if list := sections[bgp](&r, "bgp"); len(list) != 0 {
+	if list := r.sections[bgp]("bgp"); len(list) != 0 {
 		t.Errorf("a1 was removed from the configuration, but its report remains: %+v", list)
 	}
 }

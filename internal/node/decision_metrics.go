@@ -50,7 +50,7 @@ func (n *Node) statusMetrics(ctx context.Context, out scrape) error {
 		return err
 	}
 	var denied uint64
-	failovers, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) map[policy.ServiceID]uint64 {
+	failovers, err := n.loop.query(ctx, func(l *loop, _ time.Time) map[policy.ServiceID]uint64 {
 		denied = l.Replica.Denied()
 		return l.State.Failovers()
 	})

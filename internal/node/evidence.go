@@ -16,7 +16,7 @@ import (
 // RunEvidence implements api.ReportBackend.
 func (n *Node) RunEvidence(ctx context.Context, run string) (api.RunEvidence, error) {
 	set := n.state().running.settings
-	keys, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) map[*cluster.Sealed][]byte {
+	keys, err := n.loop.query(ctx, func(l *loop, _ time.Time) map[*cluster.Sealed][]byte {
 		keys := map[*cluster.Sealed][]byte{}
 		for s := range l.Replica.Entries(policy.KindRun, policy.KindDrill) {
 			keys[s] = l.Replica.Signer(s)

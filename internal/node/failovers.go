@@ -20,7 +20,7 @@ func (n *Node) failovers() []failover.Overview {
 		return nil
 	}
 	var others []failover.VoterReport
-	for _, s := range sections[[]failover.Status](&n.reports, "promotion") {
+	for _, s := range n.reports.sections[[]failover.Status]("promotion") {
 		others = append(others, failover.VoterReport{Statuses: s.Value, Received: s.Received})
 	}
 	return failover.Overviews(databases, n.promoter.status(), others, n.databases(), clock())

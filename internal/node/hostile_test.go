@@ -51,7 +51,7 @@ func (r *rig) sign(kind policy.Kind, key, value string) {
 // authors returns the nodes that have written the stored entries of some kinds.
 func (r *rig) authors(kinds ...policy.Kind) (nodes []policy.NodeID) {
 	r.t.Helper()
-	list, err := queryLoop(r.t.Context(), r.node.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(kinds...) })
+	list, err := r.node.loop.query(r.t.Context(), func(l *loop, _ time.Time) []policy.Entry { return l.stored(kinds...) })
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -268,7 +268,7 @@ func (n *Node) previewOrder(ctx context.Context, o policy.Order) (policy.Preview
 // dryRun calls judge in the loop. An error of judge that is no *policy.Refusal wraps api.ErrInvalid.
 func (n *Node) dryRun(ctx context.Context, judge func(*decide.State, time.Time) (policy.Preview, error)) (policy.Preview, error) {
 	var rejected error
-	preview, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) (p policy.Preview) {
+	preview, err := n.loop.queryState(ctx, func(s *decide.State, now time.Time) (p policy.Preview) {
 		p, rejected = judge(s, now)
 		return p
 	})
@@ -298,7 +298,7 @@ func (n *Node) clockWarnings(o policy.Order) []string {
 // signEntries signs the entries of an order.
 func (n *Node) signEntries(ctx context.Context, entries []policy.Entry) ([]*cluster.Sealed, error) {
 	var failed error
-	sealed, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) []*cluster.Sealed {
+	sealed, err := n.loop.change(ctx, func(l *loop, now time.Time) []*cluster.Sealed {
 		list, ready, err := l.Sign(entries, now)
 		if failed = err; err == nil {
 			l.apply(ready)
@@ -311,7 +311,7 @@ func (n *Node) signEntries(ctx context.Context, entries []policy.Entry) ([]*clus
 // applyOrder applies stored entries and returns the revision after them. recorded is signaled once
 // the audit records are on disk, or were rejected.
 func (n *Node) applyOrder(ctx context.Context, sealed []*cluster.Sealed, records []cluster.Record, recorded chan struct{}) (*policy.Revision, error) {
-	return changeLoop(ctx, n.loop, func(l *loop, now time.Time) *policy.Revision {
+	return n.loop.change(ctx, func(l *loop, now time.Time) *policy.Revision {
 		for _, s := range sealed { // before Commit, because only the new replica receives the acknowledgments
 			l.watchReadmission([]policy.Entry{s.Entry})
 		}

@@ -30,7 +30,7 @@ type orderAcks struct {
 
 // orderAcks returns the nodes that have acknowledged all entries of an order.
 func (n *Node) orderAcks(ctx context.Context, stamps []policy.Stamp) (orderAcks, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, now time.Time) orderAcks {
+	return n.loop.query(ctx, func(l *loop, now time.Time) orderAcks {
 		h := orderAcks{now: now, ttl: l.deployed.settings.Policy.VoteTTL, peers: l.Replica.Peers(), acks: map[policy.NodeID]cluster.Ack{}, lost: map[policy.SiteID]bool{}, rev: l.revision}
 		for _, a := range l.Replica.Acked(stamps...) {
 			h.acks[a.Node] = a

@@ -32,7 +32,7 @@ func TestAuditOfOrderForSeveralSites(t *testing.T) {
 func (r *rig) blockDisk() (release func()) {
 	r.t.Helper()
 	written := make(chan struct{}, 1) // later, audit records of the start would count as waiting orders
-	if _, err := queryLoop(r.t.Context(), r.node.loop, func(l *loop, _ time.Time) struct{} {
+	if _, err := r.node.loop.query(r.t.Context(), func(l *loop, _ time.Time) struct{} {
 		l.flushAudit(written)
 		return struct{}{}
 	}); err != nil {

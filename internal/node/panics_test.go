@@ -82,12 +82,12 @@ func TestPanicOfAQueryReachesItsCaller(t *testing.T) {
 	var log strings.Builder
 	s := supervise.New(slog.New(slog.NewTextHandler(&log, nil)))
 	s.Call(t.Context(), func(ctx context.Context) {
-		_, _ = queryLoop(ctx, l, func(*loop, time.Time) int { panic("bug") })
+		_, _ = l.query(ctx, func(*loop, time.Time) int { panic("bug") })
 	})
 	if s.Panics().Value != "bug" || !strings.Contains(log.String(), "supervise.Catch") {
 		t.Errorf("found %+v, want the panic with the stack of the loop:\n%s", s.Panics(), &log)
 	}
-	if got, err := queryLoop(t.Context(), l, func(*loop, time.Time) int { return 7 }); got != 7 || err != nil {
+	if got, err := l.query(t.Context(), func(*loop, time.Time) int { return 7 }); got != 7 || err != nil {
 		t.Errorf("the next query returned %d, %v", got, err)
 	}
 }

@@ -66,7 +66,7 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 	_, missing := r.files.get()
 	status := decide.NotifierStatus{Failing: failing || missing != nil}
 	configured := r.sender.Configured()
-	return changeLoop(ctx, r.loop, func(l *loop, now time.Time) notify.Role {
+	return r.loop.change(ctx, func(l *loop, now time.Time) notify.Role {
 		if status != r.status {
 			r.status = status
 			l.step(status)
@@ -83,7 +83,7 @@ func (r *receivers) sync(ctx context.Context, delivered map[string]policy.Sent) 
 
 // Events implements api.Backend.
 func (n *Node) Events(ctx context.Context, since, until time.Time) ([]api.Event, error) {
-	audit, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry {
+	audit, err := n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry {
 		return eventRecords(l.Replica, members(l.deployed.settings, l.key), since)
 	})
 	if err != nil {

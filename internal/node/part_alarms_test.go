@@ -174,7 +174,7 @@ func TestOtherNodeTakesOver(t *testing.T) {
 	}
 	testkit.Until(t, "a1 sends the alarm", refused("a1"))
 	// The sender reports this by itself after 30 s.
-	if _, err := queryLoop(t.Context(), a.node.loop, func(l *loop, _ time.Time) bool {
+	if _, err := a.node.loop.query(t.Context(), func(l *loop, _ time.Time) bool {
 		l.step(decide.NotifierStatus{Failing: true})
 		return true
 	}); err != nil {

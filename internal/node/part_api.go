@@ -49,7 +49,7 @@ func (n *Node) apiPart(b *builder) (part, error) {
 			}))
 		},
 		report: func() any { // with the sign-outs of other nodes, which may be lost before all nodes have them
-			for _, s := range sections[[]api.SignOuts](&n.reports, "api") {
+			for _, s := range n.reports.sections[[]api.SignOuts]("api") {
 				server.AddSignOuts(s.Value)
 			}
 			return server.SignOuts(time.Now())

@@ -100,7 +100,7 @@ func (n *Node) bgpPart(b *builder) (part, error) {
 		return list
 	}
 	p.report = func() any { return a.routes() }
-	p.status = func(s *api.Status) { s.BGP = a.status(sections[routes](&n.reports, bgpName)) }
+	p.status = func(s *api.Status) { s.BGP = a.status(n.reports.sections[routes](bgpName)) }
 	return p, nil
 }
 
@@ -362,7 +362,7 @@ func (a *announcer) status(others []section[routes]) *api.BGPStatus {
 
 // knownRoutes returns the routes of all nodes whose state is known, by node.
 func (n *Node) knownRoutes() []section[routes] {
-	all := slices.DeleteFunc(sections[routes](&n.reports, bgpName), func(s section[routes]) bool {
+	all := slices.DeleteFunc(n.reports.sections[routes](bgpName), func(s section[routes]) bool {
 		return !api.VIPOnNode{Received: s.Received}.Known(clock())
 	})
 	if n.announcer != nil {

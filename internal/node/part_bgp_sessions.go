@@ -33,7 +33,7 @@ func (n *Node) ownSessions() policy.Sessions {
 // allSessions returns the BGP sessions of all nodes whose state is known.
 func (n *Node) allSessions() map[policy.NodeID]policy.Sessions {
 	all := map[policy.NodeID]policy.Sessions{}
-	for _, s := range sections[policy.Sessions](&n.reports, sessionsName) {
+	for _, s := range n.reports.sections[policy.Sessions](sessionsName) {
 		if (api.VIPOnNode{Received: s.Received}).Known(clock()) {
 			all[s.Node] = s.Value
 		}

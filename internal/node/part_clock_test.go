@@ -20,7 +20,7 @@ func TestClockJumpDeletesNothing(t *testing.T) {
 	if !strings.Contains(r.metrics(), "pharos_clock_trusted 1") {
 		t.Error("a single node does not trust its clock")
 	}
-	written, err := queryLoop(t.Context(), r.node.loop, func(l *loop, now time.Time) []policy.Entry {
+	written, err := r.node.loop.query(t.Context(), func(l *loop, now time.Time) []policy.Entry {
 		return l.audit.Tick(testkit.Jump(now, 2*365*24*time.Hour))
 	})
 	if err != nil {

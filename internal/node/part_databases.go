@@ -61,7 +61,7 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 // databases returns the state of the configured databases from the measurements of all nodes.
 func (n *Node) databases() []lag.Status {
 	reports := []lag.Report{{Databases: n.lag.Status()}}
-	for _, s := range sections[databaseReport](&n.reports, "databases") {
+	for _, s := range n.reports.sections[databaseReport]("databases") {
 		reports = append(reports, lag.Report{Databases: s.Value.Databases, Received: s.Received})
 	}
 	return lag.Merge(n.state().running.settings.Databases, clock(), reports...)
@@ -99,7 +99,7 @@ func (n *Node) promotions(ctx context.Context) map[string]lag.Promotion {
 
 // primaryEntries returns the records of the primaries; none while the node stops.
 func (n *Node) primaryEntries(ctx context.Context) []policy.Entry {
-	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
+	entries, _ := n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPrimary) })
 	return entries
 }
 
@@ -107,7 +107,7 @@ func (n *Node) primaryEntries(ctx context.Context) []policy.Entry {
 // name.
 func (n *Node) otherMeasures(files int) bool {
 	settings := n.state().running.settings
-	return slices.ContainsFunc(sections[databaseReport](&n.reports, "databases"), func(s section[databaseReport]) bool {
+	return slices.ContainsFunc(n.reports.sections[databaseReport]("databases"), func(s section[databaseReport]) bool {
 		sameSite := slices.ContainsFunc(settings.Nodes, func(m config.Node) bool { return m.Name == s.Node && m.Site == settings.Node.Site })
 		winsTie := s.Value.Files == files && s.Node < settings.Node.Name
 		preferred := s.Value.Files > files || winsTie

@@ -64,7 +64,7 @@ func (n *Node) drillPart(b *builder) (part, error) {
 }
 
 func (n *Node) drillEntries(ctx context.Context) ([]policy.Entry, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDrill, policy.KindRunCommand) })
+	return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDrill, policy.KindRunCommand) })
 }
 
 func (n *Node) storeDrill(ctx context.Context, r plan.Run) error {

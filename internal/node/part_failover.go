@@ -220,6 +220,6 @@ func (n *Node) storeReport(ctx context.Context, r failover.Report) error {
 }
 
 func (n *Node) promotionReports(ctx context.Context, database string) []failover.Report {
-	entries, _ := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPromotion) }) // none while the node stops
+	entries, _ := n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindPromotion) }) // none while the node stops
 	return failover.Reports(entries, database)
 }

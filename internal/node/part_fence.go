@@ -78,7 +78,7 @@ func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
 	}
 	n.replicator.SetReplaced(replaced)
 	var directions map[string]replication.Direction
-	behind, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) bool {
+	behind, err := n.loop.query(ctx, func(l *loop, _ time.Time) bool {
 		directions = replication.Directions(l.stored(policy.KindDirection))
 		return slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 	})
@@ -97,7 +97,7 @@ func (n *Node) setFences(ctx context.Context, uptime time.Duration) {
 // guests returns the state of the machines on all hypervisors. A node can only report its own.
 func (n *Node) guests() []fencer.Status {
 	all := n.fencer.Status()
-	for _, from := range sections[[]fencer.Status](&n.reports, "fence") {
+	for _, from := range n.reports.sections[[]fencer.Status]("fence") {
 		all = append(all, slices.DeleteFunc(from.Value, func(s fencer.Status) bool { return s.Node != string(from.Node) })...)
 	}
 	return all

@@ -25,7 +25,7 @@ type folders struct {
 
 func (f *folders) states() appfolder.States {
 	all := slices.Clone(f.own.States())
-	for _, s := range sections[appfolder.States](f.reports, foldersName) {
+	for _, s := range f.reports.sections[appfolder.States](foldersName) {
 		all = append(all, s.Value...)
 	}
 	return all

@@ -15,11 +15,11 @@ func (n *Node) handoverPart(b *builder) (part, error) {
 	n.handover = &replication.Handover{
 		Replicator: n.replicator,
 		Entries: func(ctx context.Context) ([]policy.Entry, error) {
-			return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindCopy, policy.KindCopyRequest) })
+			return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindCopy, policy.KindCopyRequest) })
 		},
 		Store: func(ctx context.Context, e policy.Entry) error { return n.storeEntry(ctx, e, false) },
 		Awaited: func(ctx context.Context) ([]policy.Copy, error) {
-			return queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.Copy { return s.AwaitedCopies() })
+			return n.loop.queryState(ctx, func(s *decide.State, _ time.Time) []policy.Copy { return s.AwaitedCopies() })
 		},
 		Reported: func() []replication.Status { return n.newestReplication(n.replicator.Status()) },
 	}

@@ -39,10 +39,10 @@ func (n *Node) hostsPart(b *builder) (part, error) {
 
 func (n *Node) hostsView(ctx context.Context) (hosts.View, error) {
 	reports := map[policy.NodeID]hosts.Report{n.state().running.settings.Node.Name: n.probes.hosts.Report()}
-	for _, s := range sections[hosts.Report](&n.reports, hostsName) {
+	for _, s := range n.reports.sections[hosts.Report](hostsName) {
 		reports[s.Node] = s.Value
 	}
-	return queryState(ctx, n.loop, func(s *decide.State, _ time.Time) (v hosts.View) {
+	return n.loop.queryState(ctx, func(s *decide.State, _ time.Time) (v hosts.View) {
 		v.Stored, v.Authors = s.HostAddresses()
 		for node, site := range s.AddressWriters() {
 			v.Peers = append(v.Peers, hosts.Peer{Node: node, Site: site, Report: reports[node]})

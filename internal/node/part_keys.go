@@ -159,13 +159,13 @@ func (n *Node) keysOfNodes(ctx context.Context) nodeKeys {
 			continue
 		}
 		// A node that stops counts all sites.
-		if lost, _ := queryState(ctx, n.loop, func(state *decide.State, _ time.Time) bool { return state.IsLost(node.Site) }); !lost {
+		if lost, _ := n.loop.queryState(ctx, func(state *decide.State, _ time.Time) bool { return state.IsLost(node.Site) }); !lost {
 			nodes[node.Name] = nil
 		}
 	}
 	// A node that stops reaches none.
-	reachable, _ := queryState(ctx, n.loop, func(state *decide.State, _ time.Time) []policy.NodeID { return state.ReachableNodes() })
-	for _, reported := range sections[map[string][]uint16](&n.reports, keysName) {
+	reachable, _ := n.loop.queryState(ctx, func(state *decide.State, _ time.Time) []policy.NodeID { return state.ReachableNodes() })
+	for _, reported := range n.reports.sections[map[string][]uint16](keysName) {
 		// The node may have changed its keys since its last report.
 		current := slices.Contains(reachable, reported.Node) && since(reported.Received) <= maxKeysAge
 		if _, counts := nodes[reported.Node]; counts && current {

@@ -43,7 +43,7 @@ type linksReport struct {
 }
 
 func (n *Node) linksPart(b *builder) (part, error) {
-	l := &links{others: func() []section[linksReport] { return sections[linksReport](&n.reports, "links") }, settings: b.settings}
+	l := &links{others: func() []section[linksReport] { return n.reports.sections[linksReport]("links") }, settings: b.settings}
 	n.links = l
 	p := part{
 		name: "links",
@@ -93,7 +93,7 @@ func (l *links) run(ctx context.Context, loop *loop) error {
 		measuring.Go(func() { _ = l.measurer.Run(ctx) }) // it ends only with ctx
 	}
 	return every(ctx, linksInterval, func() {
-		reachable, err := queryState(ctx, loop, func(s *decide.State, _ time.Time) []policy.NodeID { return s.ReachableNodes() })
+		reachable, err := loop.queryState(ctx, func(s *decide.State, _ time.Time) []policy.NodeID { return s.ReachableNodes() })
 		if err == nil && !slices.Equal(reachable, l.reachable) { // it fails only while the node stops
 			l.update(func() { l.reachable = reachable })
 		}

@@ -99,7 +99,7 @@ func (n *Node) Plans(ctx context.Context) (api.Plans, error) {
 
 // planOverviews returns the plans with their newest dry run, and the failures that outdate it.
 func (n *Node) planOverviews(status policy.Status) []plan.Overview {
-	plans := newestChecks(n.plans.Plans(), sections[[]plan.Overview](&n.reports, "plan"))
+	plans := newestChecks(n.plans.Plans(), n.reports.sections[[]plan.Overview]("plan"))
 	databases := n.databases()
 	for i, p := range plans {
 		plans[i].Outdated = p.Failure(status, databases)

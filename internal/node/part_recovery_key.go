@@ -18,7 +18,7 @@ func (n *Node) recoveryKeys() []replication.KeyHolder {
 	if own := n.replicator.OwnKey(); own != nil {
 		keys = append(keys, *own)
 	}
-	for _, s := range sections[*replication.KeyHolder](&n.reports, "recovery-key") {
+	for _, s := range n.reports.sections[*replication.KeyHolder]("recovery-key") {
 		if s.Value != nil {
 			keys = append(keys, *s.Value)
 		}

@@ -75,7 +75,7 @@ func excludeWarnings(before, next *config.Settings) (all policy.Problems) {
 }
 
 func (n *Node) directionEntries(ctx context.Context) ([]policy.Entry, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDirection) })
+	return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindDirection) })
 }
 
 // recordedPrimary returns the site of the recorded primary of a database, and the time of that record.
@@ -96,7 +96,7 @@ func (n *Node) serving(ctx context.Context, service string) replication.Serving 
 	if i < 0 {
 		return replication.Serving{}
 	}
-	serving, _ := queryState(ctx, n.loop, func(s *decide.State, _ time.Time) replication.Serving { // fails only while the node stops
+	serving, _ := n.loop.queryState(ctx, func(s *decide.State, _ time.Time) replication.Serving { // fails only while the node stops
 		return replication.Serving{Site: string(s.Revision().SoleSite(services[i].Names)), Current: s.MakesMoves()}
 	})
 	return serving
@@ -104,7 +104,7 @@ func (n *Node) serving(ctx context.Context, service string) replication.Serving 
 
 // storeDirection stores an entry together with its audit record.
 func (n *Node) storeDirection(ctx context.Context, e policy.Entry) error {
-	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
+	e, err := n.loop.queryState(ctx, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
 	if err == nil {
 		_, err = n.commitEntries(ctx, []policy.Entry{e}, &api.OrderResult{}, []cluster.Record{{Who: e.Author, What: "replication", Subject: e.Reason}}, nil)
 	}
@@ -158,7 +158,7 @@ func (n *Node) Replication(ctx context.Context) ([]replication.Status, error) {
 // newestReplication replaces states of this node by newer states from the reports of the others.
 func (n *Node) newestReplication(own []replication.Status) []replication.Status {
 	var others [][]replication.Status
-	for _, s := range sections[[]replication.Status](&n.reports, "replicate") {
+	for _, s := range n.reports.sections[[]replication.Status]("replicate") {
 		others = append(others, s.Value)
 	}
 	return replication.Newest(own, others...)

@@ -82,9 +82,9 @@ func (n *Node) sendReports(ctx context.Context) error {
 }
 
 func (n *Node) report(ctx context.Context) report {
-	conflicts, _ := queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.ConflictStatus { return s.Conflicts() }) // none while the node stops
+	conflicts, _ := n.loop.queryState(ctx, func(s *decide.State, _ time.Time) []policy.ConflictStatus { return s.Conflicts() }) // none while the node stops
 	r := report{Conflicts: conflicts, Format: 1, Version: n.opt.Version.Version, Alarms: n.ownAlarms(), Parts: map[string]json.RawMessage{}}
-	r.Unreachable, _ = queryState(ctx, n.loop, (*decide.State).UnreachableSites) // likewise
+	r.Unreachable, _ = n.loop.queryState(ctx, (*decide.State).UnreachableSites) // likewise
 	for _, p := range n.parts {
 		if p.report == nil {
 			continue
@@ -188,7 +188,7 @@ func (r *reports) all() map[policy.NodeID]received {
 
 // sections returns the sections of the named part from the reports of all other nodes, by name. Received is
 // their age: the node may be unreachable now.
-func sections[T any](r *reports, part string) []section[T] {
+func (r *reports) sections[T any](part string) []section[T] {
 	var list []section[T]
 	for node, from := range r.all() {
 		s := section[T]{Node: node, Received: from.at}

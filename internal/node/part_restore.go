@@ -62,7 +62,7 @@ func (n *Node) trialsPart(b *builder) (part, error) {
 // openTrials returns those of all nodes.
 func (n *Node) openTrials() []restorer.Trial {
 	all := n.trials.Open()
-	for _, from := range sections[[]restorer.Trial](&n.reports, trialsName) {
+	for _, from := range n.reports.sections[[]restorer.Trial](trialsName) {
 		all = append(all, from.Value...)
 	}
 	return all
@@ -107,7 +107,7 @@ func (n *Node) setRestores(ctx context.Context, settled bool) {
 	}
 	n.restorer.SetTrials(n.openTrials())
 	// The peers come first: the runs must be at least as new as the exchanges with them.
-	peers, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []cluster.Peer { return l.Replica.Peers() })
+	peers, err := n.loop.query(ctx, func(l *loop, _ time.Time) []cluster.Peer { return l.Replica.Peers() })
 	runs, runsErr := n.plans.Runs(ctx)
 	if err != nil || runsErr != nil {
 		return // the node stops
@@ -170,7 +170,7 @@ func (n *Node) places() []restorer.Status {
 	for i := range all {
 		all[i].Reported = clock()
 	}
-	for _, from := range sections[[]restorer.Status](&n.reports, "restore") {
+	for _, from := range n.reports.sections[[]restorer.Status]("restore") {
 		for _, s := range restorer.Unpack(from.Value) {
 			d, _ := c.Find(s.Dataset) // an unknown dataset has no places
 			at, _ := d.PlaceAt(s.Site)

@@ -18,7 +18,7 @@ func (n *Node) retentionPart(b *builder) (part, error) {
 	age := max(drill.MinAge, b.settings.Audit.Keep)
 	return n.supervised(part{name: "retention", run: func(ctx context.Context) error {
 		return every(ctx, retentionInterval, func() {
-			if may, _ := queryLoop(ctx, n.loop, (*loop).mayExpire); !may {
+			if may, _ := n.loop.query(ctx, (*loop).mayExpire); !may {
 				return
 			}
 			drills, err := n.drills.Drills(ctx)

@@ -31,7 +31,7 @@ func TestExpireDrills(t *testing.T) {
 			{"expired, but one command is also that of a run", time.Second, 0, 0, 1},
 		} {
 			c.pass(3)
-			got, err := changeLoop(t.Context(), n.loop, func(l *loop, now time.Time) [2]int {
+			got, err := n.loop.change(t.Context(), func(l *loop, now time.Time) [2]int {
 				for _, peer := range agingNames {
 					l.Clock.AddVote(peer, now.Add(tt.peersAhead), true, now)
 				}

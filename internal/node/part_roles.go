@@ -48,7 +48,7 @@ func (n *Node) rolesPart(b *builder) (part, error) {
 	n.roles = &replicaset.Publisher{
 		Config: n.publishedDatabases, State: n.decision, Lag: n.databases, Log: n.log.With("part", "roles"),
 		Entries: func(ctx context.Context) ([]policy.Entry, error) {
-			return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindRoles) })
+			return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry { return l.stored(policy.KindRoles) })
 		},
 		// It waits for no other node: the last votes of a dead site would delay the next step.
 		Store:  func(ctx context.Context, e policy.Entry) error { return n.storeEntry(ctx, e, false) },

@@ -60,7 +60,7 @@ func (n *Node) serialView(ctx context.Context) (serial.View, error) {
 	var d *deployment
 	var reachable []policy.NodeID
 	var served []*zones.Zone
-	v, err := queryLoop(ctx, n.loop, func(l *loop, _ time.Time) serial.View {
+	v, err := n.loop.query(ctx, func(l *loop, _ time.Time) serial.View {
 		d, reachable = l.deployed, l.State.ReachableNodes()
 		v := serial.View{
 			Cluster: l.SerialCluster(words.Each(d.settings.Nodes, func(n config.Node) policy.NodeID { return n.Name })),
@@ -105,7 +105,7 @@ func (n *Node) serialReports(nodes []policy.NodeID) map[policy.NodeID]serial.Rep
 // restart, the node would give their serials to other contents.
 func (n *Node) storeSerials(ctx context.Context, entries []policy.Entry) error {
 	var failed error
-	sealed, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) (list []*cluster.Sealed) {
+	sealed, err := n.loop.change(ctx, func(l *loop, now time.Time) (list []*cluster.Sealed) {
 		list, failed = l.Replica.Seal(words.Each(entries, func(e policy.Entry) policy.Entry { return l.State.Stamp(e, now) }))
 		return list
 	})
@@ -126,7 +126,7 @@ func (n *Node) storeSerials(ctx context.Context, entries []policy.Entry) error {
 }
 
 func (n *Node) serveSerials(ctx context.Context, serials map[string]uint32) error {
-	_, err := changeLoop(ctx, n.loop, func(l *loop, _ time.Time) bool {
+	_, err := n.loop.change(ctx, func(l *loop, _ time.Time) bool {
 		n.serials = serials
 		n.answerWith(l.revision, l.deployed)
 		return true

@@ -12,7 +12,7 @@ func (n *Node) surveysPart(*builder) (part, error) {
 // surveys returns those of the other nodes that are reachable.
 func (n *Node) surveys() map[string]replication.Survey {
 	all := map[string]replication.Survey{}
-	for _, s := range sections[*replication.Survey](&n.reports, surveysName) {
+	for _, s := range n.reports.sections[*replication.Survey](surveysName) {
 		if s.Value != nil && clock().Sub(s.Received) < replication.SurveyLife {
 			all[string(s.Node)] = *s.Value
 		}

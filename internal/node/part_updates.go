@@ -39,7 +39,7 @@ func (n *Node) updatesPart(b *builder) (part, error) {
 // audit record: a flood of updates must neither delay orders nor displace their records.
 func (n *Node) storeUpdate(ctx context.Context, u policy.Update) ([]policy.Stamp, error) {
 	var entries []policy.Entry
-	rejected, err := changeLoop(ctx, n.loop, func(l *loop, now time.Time) (err error) {
+	rejected, err := n.loop.change(ctx, func(l *loop, now time.Time) (err error) {
 		if site := l.deployed.settings.Node.Site; l.State.IsLost(site) { // the other nodes would reject the entries
 			return fmt.Errorf("site %s is declared lost: send the update to a node of another site", site)
 		}

@@ -16,7 +16,7 @@ func (n *Node) watchdogPart(*builder) (part, error) {
 
 func (n *Node) runWatchdog(ctx context.Context) error {
 	return n.manager.watch(ctx, func(ctx context.Context) error {
-		_, err := queryState(ctx, n.loop, func(*decide.State, time.Time) struct{} { return struct{}{} })
+		_, err := n.loop.queryState(ctx, func(*decide.State, time.Time) struct{} { return struct{}{} })
 		if errors.Is(err, disk.ErrStopping) {
 			return nil
 		}

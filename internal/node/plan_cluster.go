@@ -38,7 +38,7 @@ func (n *Node) planCluster() plan.Cluster {
 }
 
 func (n *Node) planEntries(ctx context.Context) ([]policy.Entry, error) {
-	return queryLoop(ctx, n.loop, func(l *loop, _ time.Time) []policy.Entry {
+	return n.loop.query(ctx, func(l *loop, _ time.Time) []policy.Entry {
 		return l.stored(policy.KindRun, policy.KindRunCommand, policy.KindApproval, policy.KindBypass, policy.KindPrimary)
 	})
 }
@@ -46,7 +46,7 @@ func (n *Node) planEntries(ctx context.Context) ([]policy.Entry, error) {
 // storeEntry stores an entry that is not an operator order. With everywhere, it returns an error if a
 // reachable node does not confirm in time; the entry is in effect anyway.
 func (n *Node) storeEntry(ctx context.Context, e policy.Entry, everywhere bool) error {
-	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
+	e, err := n.loop.queryState(ctx, func(s *decide.State, now time.Time) policy.Entry { return s.Stamp(e, now) })
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (c testCluster) awaitRefill(t *testing.T, site policy.SiteID, names ...stri
 	t.Helper()
 	for _, name := range names {
 		testkit.Until(t, name+" has copied the entries", func() bool {
-			copied, err := queryLoop(t.Context(), c[name].node.loop, func(l *loop, _ time.Time) bool {
+			copied, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool {
 				return l.refill == nil && !l.State.IsLost(site)
 			})
 			return copied && err == nil
@@ -45,7 +45,7 @@ func (c testCluster) awaitLoss(t *testing.T, site policy.SiteID, names ...string
 	t.Helper()
 	for _, name := range names {
 		testkit.Until(t, name+" has the loss of "+string(site), func() bool {
-			lost, err := queryLoop(t.Context(), c[name].node.loop, func(l *loop, _ time.Time) bool { return l.State.IsLost(site) })
+			lost, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool { return l.State.IsLost(site) })
 			return lost && err == nil
 		})
 	}
@@ -83,7 +83,7 @@ func TestVoidOrderDoesNotReturnFromAnotherLostSite(t *testing.T) {
 	c.give(t, "r1", readmission("city-a"))
 	c.awaitRefill(t, "city-a", "a1", "b1")
 	testkit.Until(t, "a1 has exchanged entries with b1", func() bool {
-		met, err := queryLoop(t.Context(), c["a1"].node.loop, func(l *loop, _ time.Time) bool {
+		met, err := c["a1"].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool {
 			return !slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return !p.Met })
 		})
 		return met && err == nil
@@ -125,7 +125,7 @@ func TestEndOfASuspendedLossIsNoReadmission(t *testing.T) {
 			c.give(t, "r1", readmission("city-a"))
 			c.awaitRefill(t, "city-a", "a1", "b1", "r1")
 			for _, name := range []string{"a1", "b1", "r1"} {
-				kept, err := queryLoop(t.Context(), c[name].node.loop, func(l *loop, _ time.Time) bool {
+				kept, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool {
 					return len(slices.Collect(l.Replica.Entries(policy.KindActiveMetro))) == 1
 				})
 				if !kept || err != nil {
@@ -207,7 +207,7 @@ func TestReadmitTwoSites(t *testing.T) {
 	}
 	for name, number := range before {
 		testkit.Until(t, name+" has copied the entries", func() bool {
-			copied, err := queryLoop(t.Context(), c[name].node.loop, func(l *loop, _ time.Time) bool { return l.refill == nil })
+			copied, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool { return l.refill == nil })
 			return copied && err == nil
 		})
 		if now := revision(name); now != number {

@@ -151,7 +151,7 @@ func (n *Node) needRestart(before, next *config.Settings) policy.Problems {
 
 // previewConfig returns the effect of another configuration on answers and orders.
 func (n *Node) previewConfig(ctx context.Context, cfg *policy.Config) (decide.ConfigPreview, error) {
-	return queryState(ctx, n.loop, func(s *decide.State, now time.Time) decide.ConfigPreview { return s.PreviewConfig(cfg, now) })
+	return n.loop.queryState(ctx, func(s *decide.State, now time.Time) decide.ConfigPreview { return s.PreviewConfig(cfg, now) })
 }
 
 // previewWarnings returns the warnings about the effect of a configuration on orders and routes.
@@ -270,7 +270,7 @@ func (n *Node) Diff(ctx context.Context, path string) (api.DiffResult, error) {
 	}
 	result.Names = preview.Names
 	result.Warnings = slices.Concat(result.Warnings, previewWarnings(settings, preview), excludeWarnings(before.settings, settings))
-	result.Unjudged, err = queryState(ctx, n.loop, func(s *decide.State, _ time.Time) []policy.UncheckedService {
+	result.Unjudged, err = n.loop.queryState(ctx, func(s *decide.State, _ time.Time) []policy.UncheckedService {
 		return s.UncheckedServices(settings.Policy)
 	})
 	return result, err

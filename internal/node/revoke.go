@@ -62,7 +62,7 @@ func (n *Node) commitRevoke(ctx context.Context, o policy.Order, since time.Time
 // previewRevoke returns the effect of a revocation without changing anything.
 func (n *Node) previewRevoke(ctx context.Context, o policy.Order, since time.Time) (api.RevokeResult, error) {
 	var rejected error
-	result, err := queryLoop(ctx, n.loop, func(l *loop, now time.Time) api.RevokeResult {
+	result, err := n.loop.query(ctx, func(l *loop, now time.Time) api.RevokeResult {
 		preview, effect, err := l.PreviewRevoke(policy.NodeID(o.Key), since, o.Author, o.Reason, now)
 		if err != nil {
 			rejected = api.ErrInvalid.Errorf("%w", err)

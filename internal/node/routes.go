@@ -112,7 +112,7 @@ func (r *routeVoter) warmUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, decide.RouteGrace)
 	defer cancel()
 	for supervise.Sleep(ctx, routePoll) {
-		joined, _ := queryLoop(ctx, r.node.loop, func(l *loop, _ time.Time) bool { // false after an error
+		joined, _ := r.node.loop.query(ctx, func(l *loop, _ time.Time) bool { // false after an error
 			return l.State.MakesMoves() && !slices.ContainsFunc(l.Replica.Peers(), func(p cluster.Peer) bool { return p.Up && !p.Met })
 		})
 		if joined && r.complete.Load() {
@@ -128,7 +128,7 @@ func (r *routeVoter) handOver(ctx context.Context) {
 	defer cancel()
 	r.step(ctx, decide.Stopping{})
 	for supervise.Sleep(ctx, 2*routePoll) { // first a pause: another announcer may stop at the same time
-		h, err := queryState(ctx, r.node.loop, func(s *decide.State, _ time.Time) decide.Handover { return s.Handover() })
+		h, err := r.node.loop.queryState(ctx, func(s *decide.State, _ time.Time) decide.Handover { return s.Handover() })
 		if err == nil && h.Answered {
 			continue
 		}

@@ -203,7 +203,7 @@ func failOverSigned(t *testing.T, names int) (longest time.Duration) {
 	r.cityA.down.Store(true)
 	for end := time.Now().Add(testkit.Timeout); r.answer() != addrB; {
 		asked := time.Now()
-		if _, err := queryLoop(t.Context(), r.node.loop, func(*loop, time.Time) bool { return true }); err != nil || asked.After(end) {
+		if _, err := r.node.loop.query(t.Context(), func(*loop, time.Time) bool { return true }); err != nil || asked.After(end) {
 			t.Fatalf("found no failover: %v", err)
 		}
 		longest = max(longest, time.Since(asked))

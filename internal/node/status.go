@@ -81,7 +81,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 }
 
 func (n *Node) decision(ctx context.Context) (policy.Status, error) {
-	return queryState(ctx, n.loop, (*decide.State).Status)
+	return n.loop.queryState(ctx, (*decide.State).Status)
 }
 
 func (n *Node) nodeStatus() api.NodeStatus {
@@ -111,7 +111,7 @@ func (n *Node) Explain(ctx context.Context, q policy.Query) (policy.Explanation,
 		alias, q.Name = q.Name, name
 	}
 	var unknown error
-	e, err := queryState(ctx, n.loop, func(s *decide.State, now time.Time) (e policy.Explanation) {
+	e, err := n.loop.queryState(ctx, func(s *decide.State, now time.Time) (e policy.Explanation) {
 		e, unknown = s.Explain(q, now)
 		return e
 	})

@@ -248,7 +248,7 @@ func (n *Node) prepare(next *deployment) {
 // deploy makes the loop serve another deployment. reconfigured reports whether its configuration changed too.
 // The caller holds Node.deploying.
 func (n *Node) deploy(ctx context.Context, next *deployment, reconfigured bool) (*policy.Revision, error) {
-	rev, err := changeLoop(context.WithoutCancel(ctx), n.loop, func(l *loop, _ time.Time) *policy.Revision { return l.deploy(next, reconfigured) })
+	rev, err := n.loop.change(context.WithoutCancel(ctx), func(l *loop, _ time.Time) *policy.Revision { return l.deploy(next, reconfigured) })
 	if err == nil {
 		n.updateState(func(s *nodeState) { s.running = next })
 		n.keeper.Take(next.loadedZones())

@@ -108,7 +108,7 @@ func (d *Dashboard) describeBackup(s *state, b datasetStore, period time.Duratio
 // backupsPage returns the timelines of the backups on one page. Only their stores are read.
 func (d *Dashboard) backupsPage(_ *http.Request, s *state, p *partData) error {
 	p.template, p.Title = "backups", "Backups"
-	p.Data = words.Each(paginate(p, backups(d.backend, s), datasetStore.filtered), func(b datasetStore) backupData { return d.describeBackup(s, b, 0) })
+	p.Data = words.Each(p.paginate(backups(d.backend, s), datasetStore.filtered), func(b datasetStore) backupData { return d.describeBackup(s, b, 0) })
 	return nil
 }
 
@@ -153,7 +153,7 @@ func (d *Dashboard) datasetPage(r *http.Request, s *state, p *partData) error {
 		}
 	}
 	v.Points.Head = []string{"Time (UTC)", "Size", "Sent", "State", ""}
-	for _, one := range paginate(p, v.points, func(one point) string { return one.state }) {
+	for _, one := range p.paginate(v.points, func(one point) string { return one.state }) {
 		at := backup.FormatTime(one.shown)
 		action := tableCell{Text: v.Button, URL: v.Form + "?" + url.Values{paramDataset: {name}, paramAt: {at}}.Encode()}
 		v.Points.Rows = append(v.Points.Rows, []tableCell{{Text: at}, {Text: words.Bytes(float64(one.size))}, {Text: words.Bytes(float64(one.sent))}, {Text: one.state, Level: one.level}, action})

@@ -72,7 +72,7 @@ func (d *Dashboard) showPart(build func(*http.Request, *state, *partData) error)
 const pageRows = 25
 
 // paginate returns the rows whose text matches the filter of a request, and that are on its page.
-func paginate[T any](p *partData, all []T, text func(T) string) []T {
+func (p *partData) paginate[T any](all []T, text func(T) string) []T {
 	p.Filter = strings.ToLower(strings.TrimSpace(p.query.Get("filter")))
 	all = slices.DeleteFunc(slices.Clone(all), func(row T) bool { return !strings.Contains(strings.ToLower(text(row)), p.Filter) })
 	page, _ := strconv.Atoi(p.query.Get("page")) // the first page if it is invalid
@@ -97,7 +97,7 @@ type tableCell struct {
 func (d *Dashboard) machinesPage(_ *http.Request, s *state, p *partData) error {
 	t := tableData{Head: []string{"Machine", "Latest backup", "Consistency", "Place for a restore", "Last drill"}, Empty: "No dataset has a virtual machine."}
 	all := slices.DeleteFunc(backups(d.backend, s), func(b datasetStore) bool { return b.settings.Machine == "" })
-	for _, b := range paginate(p, all, datasetStore.filtered) {
+	for _, b := range p.paginate(all, datasetStore.filtered) {
 		consistency := tableCell{Text: cmp.Or(strings.ReplaceAll(string(b.Machine.Consistency), "_", " "), "unknown")}
 		if b.Machine.CrashConsistent() {
 			consistency.Level = policy.Warning
@@ -113,7 +113,7 @@ func (d *Dashboard) machinesPage(_ *http.Request, s *state, p *partData) error {
 func zonesPage(_ *http.Request, s *state, p *partData) error {
 	t := tableData{Head: []string{"Zone", "Served from", "Serial", "Records", "Steered names"}, Empty: "This node has no zones."}
 	troubled := func(z api.Zone) bool { return z.Source != "file" || z.Problem != "" }
-	for _, z := range paginate(p, troubledFirst(s.Zones, troubled), func(z api.Zone) string { return z.Name }) {
+	for _, z := range p.paginate(troubledFirst(s.Zones, troubled), func(z api.Zone) string { return z.Name }) {
 		source, number := tableCell{Text: z.Source, Note: cmp.Or(z.Problem, words.Prefix("loaded at ", s.clock(z.Loaded)))}, fmt.Sprint(z.Serial)
 		if z.Source == "none" {
 			source.Text, source.Level, number = "none: queries get SERVFAIL", policy.Critical, "none"
@@ -142,7 +142,7 @@ func (d *Dashboard) historyPage(_ *http.Request, s *state, p *partData) error {
 	}
 	days := words.Each([]int{-30, -15, 0}, func(n int) string { return s.now().UTC().AddDate(0, 0, n).Format(time.DateOnly) })
 	p.template, p.Title = "month", "Last 30 days"
-	p.Data = map[string]any{"Days": days, "Lanes": s.lanesOf(historyHours), "Charts": paginate(p, all, func(m meterData) string { return m.Name })}
+	p.Data = map[string]any{"Days": days, "Lanes": s.lanesOf(historyHours), "Charts": p.paginate(all, func(m meterData) string { return m.Name })}
 	return nil
 }
 
