@@ -307,14 +307,11 @@ func recordHash(e policy.Entry) string {
 
 // parseRecordKey reads "NODE/CHAIN/NUMBER".
 func parseRecordKey(key string) (chain string, number uint64, ok bool) {
-	i := strings.LastIndexByte(key, '/')
-	if i < 0 {
+	chain, digits, _ := strings.CutLast(key, "/")
+	number, err := strconv.ParseUint(digits, 10, 64)
+	canonical := err == nil && strconv.FormatUint(number, 10) == digits
+	if !canonical || number == 0 || !strings.Contains(chain, "/") {
 		return "", 0, false
 	}
-	number, err := strconv.ParseUint(key[i+1:], 10, 64)
-	canonical := err == nil && strconv.FormatUint(number, 10) == key[i+1:]
-	if !canonical || number == 0 || !strings.Contains(key[:i], "/") {
-		return "", 0, false
-	}
-	return key[:i], number, true
+	return chain, number, true
 }

@@ -59,9 +59,9 @@ func clientsPostgreSQL(ctx context.Context, s session) ([]Client, error) {
 func clientsMariaDB(ctx context.Context, s session) (found []Client, err error) {
 	sessions, err := listSessions(ctx, s)
 	for _, r := range sessions {
-		i := strings.LastIndexByte(r["Host"], ':') // a local socket has no port
-		if r["db"] != "" && r["db"] != "pharos" && i >= 0 {
-			found = append(found, Client{words.OneLine(r["User"]), r["Host"][:i]})
+		host, _, hasPort := strings.CutLast(r["Host"], ":") // a local socket has no port
+		if r["db"] != "" && r["db"] != "pharos" && hasPort {
+			found = append(found, Client{words.OneLine(r["User"]), host})
 		}
 	}
 	return found, err

@@ -189,8 +189,7 @@ func TestAttempts(t *testing.T) {
 				target.Attempts = tc.attempts
 				s.Set([]Target{target})
 				stop := start(t, s.Prober)
-				time.Sleep(610 * ms)
-				synctest.Wait()
+				synctest.Sleep(610 * ms)
 				if diff := cmp.Diff(tc.began, s.scripts["x"].attempts()[:len(tc.began)]); diff != "" {
 					t.Errorf("attempts began at (-want +got):\n%s", diff)
 				}
@@ -396,8 +395,7 @@ func TestSet(t *testing.T) {
 		stays.Label = "another label"
 		changes.Interval = 2 * time.Second
 		s.Set([]Target{plainTarget("new"), changes, stays})
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		for id, want := range map[policy.TargetID]int{"stays": 1, "goes": 0, "changes": 2, "new": 1} {
 			if got := len(s.observed(id)); got != want {
 				t.Errorf("target %s: %d observations, expected %d", id, got, want)

@@ -224,8 +224,7 @@ func (d *agedDeployment) live(midnight time.Time) {
 		time.Sleep(time.Duration(d.draw(600)) * time.Minute)
 		d.setFault(nil)
 	}
-	time.Sleep(time.Until(midnight.Add(oneDay - 10*time.Second)))
-	synctest.Wait()
+	synctest.Sleep(time.Until(midnight.Add(oneDay - 10*time.Second)))
 	for _, j := range d.jobs {
 		s := j.status()
 		if s.Condition != InSync || s.CompleteTo.Before(midnight) || s.LockBehind(time.Now()) || s.Locks.Error != "" || time.Since(s.Full) > 15*oneDay && !s.Full.IsZero() {

@@ -51,8 +51,7 @@ func TestOwnerMergesTheLog(t *testing.T) {
 		defer start(t.Context(), func(ctx context.Context) { method.own(ctx, j, target{Place: at}) })()
 		// The first round adds the merged piece, and the second deletes its nine parts.
 		for round, expected := range []int{11, 2} {
-			time.Sleep(dblog.MergeInterval)
-			synctest.Wait()
+			synctest.Sleep(dblog.MergeInterval)
 			if keys := storetest.Keys(t, at.Store, log.Prefix); len(keys) != expected {
 				t.Fatalf("after round %d: found %q, expected %d pieces", round+1, keys, expected)
 			}

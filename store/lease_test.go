@@ -281,8 +281,7 @@ func TestStoreThatRefusesAnUnchangedRecord(t *testing.T) {
 				expect := func(refused bool, working ...string) {
 					t.Helper()
 					for range 30 {
-						time.Sleep(time.Second)
-						synctest.Wait()
+						synctest.Sleep(time.Second)
 						err := *last.Load()
 						if refused != (err != nil && strings.Contains(err.Error(), "refuses to replace")) || !slices.Equal(o.working, working) {
 							t.Fatalf("found %v and the owners %q, expected a refusal: %t, and %q", err, o.working, refused, working)

@@ -316,10 +316,7 @@ func typeText(typ uint16) string {
 // as "found X: expected Y". typ is the record's type, or 0 if it is unknown.
 func rewriteParseError(err error, text []byte, typ uint16) *entryError {
 	e := &entryError{}
-	msg := strings.TrimPrefix(err.Error(), "dns: ")
-	if i := strings.LastIndex(msg, " at line: "); i >= 0 {
-		msg = msg[:i]
-	}
+	msg, _, _ := strings.CutLast(strings.TrimPrefix(err.Error(), "dns: "), " at line: ")
 	what, found := msg, ""
 	if i := strings.Index(msg, `: "`); i >= 0 {
 		if token, err := strconv.Unquote(msg[i+2:]); err == nil {

@@ -60,11 +60,11 @@ func (d *dump) writeDefiners(ctx context.Context) error {
 		return err
 	}
 	for _, name := range names {
-		at := strings.LastIndex(name, "@")
-		if at < 0 {
+		userName, hostName, found := strings.CutLast(name, "@")
+		if !found {
 			return fmt.Errorf("found the definer %q, expected USER@HOST", name)
 		}
-		user, host := appendEscaped(nil, []byte(name[:at])), appendEscaped(nil, []byte(name[at+1:]))
+		user, host := appendEscaped(nil, []byte(userName)), appendEscaped(nil, []byte(hostName))
 		isRole := len(host) == 0
 		_, _ = fmt.Fprintf(&d.before, standInAccount, host, user, isRole) // a buffer never fails
 	}

@@ -103,8 +103,7 @@ func (r *rolesRig) set(change func()) {
 // measure lets some seconds pass, in which the members have these states.
 func (r *rolesRig) measure(seconds time.Duration, states string) {
 	r.set(func() { r.states = states })
-	time.Sleep(seconds * time.Second)
-	synctest.Wait()
+	synctest.Sleep(seconds * time.Second)
 }
 
 func TestPublisher(t *testing.T) {

@@ -113,8 +113,7 @@ func (w *world) start() {
 func (w *world) expect(d time.Duration, want ...string) []queued {
 	w.t.Helper()
 	w.mu.Unlock()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	w.mu.Lock()
 	var got []string
 	for _, e := range w.queue {
