@@ -46,7 +46,7 @@ func newBench(t *testing.T) *bench {
 
 func newKey(t *testing.T) Key {
 	t.Helper()
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,9 +16,13 @@ import (
 )
 
 // Key encrypts recovery points. Nothing can be restored without it.
-type Key struct{ identity *age.X25519Identity }
+type Key struct {
+	identity  age.Identity
+	recipient age.Recipient
+	secret    string // the line AGE-SECRET-KEY-…
+}
 
-// ReadKey reads a file that age-keygen made.
+// ReadKey reads a file that age-keygen made: with an X25519 key, or a post-quantum key (its default since age 1.4).
 func ReadKey(path string) (Key, error) {
 	const maxFile = 64 << 10 // bytes
 	text, err := bounded.ReadSecret(path, maxFile)
@@ -34,16 +38,19 @@ func ReadKey(path string) (Key, error) {
 	if err != nil {
 		return Key{}, fmt.Errorf("encryption key %s: %w: make a file with 'age-keygen -o %s'", path, err, path)
 	}
-	identity, is := all[0].(*age.X25519Identity)
-	if !is {
-		return Key{}, errors.New("encryption key " + path + ": expected an X25519 key, which age-keygen makes without options")
+	switch identity := all[0].(type) {
+	case *age.X25519Identity:
+		return Key{identity, identity.Recipient(), identity.String()}, nil
+	case *age.HybridIdentity:
+		return Key{identity, identity.Recipient(), identity.String()}, nil
+	default:
+		return Key{}, fmt.Errorf("encryption key %s: found a key of the type %T, expected one from age-keygen", path, identity)
 	}
-	return Key{identity}, nil
 }
 
 // derive returns a value in hexadecimal for one purpose. It reveals neither the secret nor the public key.
 func (k Key) derive(purpose string) string {
-	sum := sha3.Sum256([]byte("pharos " + purpose + "\n" + k.identity.String() + "\n"))
+	sum := sha3.Sum256([]byte("pharos " + purpose + "\n" + k.secret + "\n"))
 	return hex.EncodeToString(sum[:])
 }
 
@@ -65,7 +72,7 @@ func (k Key) tag(name string, encrypted []byte) []byte {
 // Seal encrypts data with age, and appends a tag that binds it to a name. Encryption alone needs only the public key.
 func (k Key) Seal(name string, data []byte) ([]byte, error) {
 	var out bytes.Buffer
-	w, err := age.Encrypt(&out, k.identity.Recipient())
+	w, err := age.Encrypt(&out, k.recipient)
 	if err != nil {
 		return nil, err
 	}
@@ -86,4 +93,4 @@ func (k Key) Unseal(name string, sealed []byte) (io.Reader, error) {
 }
 
 // password returns the password of the repository in kopia.
-func (k Key) password() string { return k.identity.String() }
+func (k Key) password() string { return k.secret }

@@ -35,7 +35,7 @@ func TestReadableWithoutPharos(t *testing.T) {
 	server := storetest.StartServer(t)
 	b := newBench(t)
 	b.options.Store = server.Bucket(t, "points")
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	must(err)
 	keyFile, keyText := filepath.Join(t.TempDir(), "recovery.key"), "# public key: "+identity.Recipient().String()+"\n"+identity.String()+"\n"
 	must(os.WriteFile(keyFile, []byte(keyText), 0o600))

@@ -28,7 +28,6 @@ import (
 	"time"
 	"unsafe"
 
-	"filippo.io/age"
 	"golang.org/x/sys/unix"
 
 	"github.com/scloudstack/pharos/backup"
@@ -99,12 +98,8 @@ type agedDeployment struct {
 
 func newAgedDeployment(t *testing.T, seed int) *agedDeployment {
 	d := &agedDeployment{t: t, folder: t.TempDir(), random: rand.New(rand.NewPCG(uint64(seed), 0)), figures: map[string][]int64{}}
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
-	testkit.WriteFiles(t, dir, map[string]string{"key": identity.String(), "credentials": "access secret"})
+	testkit.WriteFiles(t, dir, map[string]string{"key": testkit.NewRecoveryKey(), "credentials": "access secret"})
 	bucket := store.S3{Endpoint: "http://vault.example", Bucket: "vault", CredentialsFile: dir + "/credentials", Lock: agedLock, Network: d}
 	nightly, _ := ParseCron("TZ=UTC 0 2 * * *")
 	dataset := func(name string, db *Database) Dataset {

@@ -7,8 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -18,12 +16,8 @@ import (
 
 // The owner needs no database server for that.
 func TestOwnerMergesTheLog(t *testing.T) {
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
-	testkit.WriteFiles(t, dir, map[string]string{"key": identity.String()})
+	testkit.WriteFiles(t, dir, map[string]string{"key": testkit.NewRecoveryKey()})
 	d := Dataset{
 		Name: "shopdb", Targets: []Location{{Name: "vault", Dir: t.TempDir()}}, Incremental: Every(24 * time.Hour),
 		Points: &Points{Database: &Database{Name: "shopdb", Engine: database.PostgreSQL}, KeyFile: dir + "/key"}, trust: Config{}.readOnly(),

@@ -14,8 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -39,13 +37,9 @@ func (r *pointRig) do(ctx context.Context) error {
 // newPointRig returns a rig for recovery points of a new folder, and the folder.
 func newPointRig(t *testing.T) (*pointRig, string) {
 	t.Helper()
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	key := filepath.Join(t.TempDir(), "key")
 	source := t.TempDir()
-	if err := errors.Join(os.WriteFile(key, []byte(identity.String()), 0o600), os.WriteFile(filepath.Join(source, "image"), []byte("content"), 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(key, []byte(testkit.NewRecoveryKey()), 0o600), os.WriteFile(filepath.Join(source, "image"), []byte("content"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	d := Dataset{

@@ -22,9 +22,9 @@ import (
 )
 
 // newLog returns an empty log, its public key, and the file with its key.
-func newLog(t *testing.T) (l Log, public *age.X25519Recipient, keyFile string) {
+func newLog(t *testing.T) (l Log, public age.Recipient, keyFile string) {
 	t.Helper()
-	identity := must(age.GenerateX25519Identity())
+	identity := must(age.GenerateHybridIdentity())
 	keyFile = filepath.Join(t.TempDir(), "recovery.key")
 	if err := os.WriteFile(keyFile, []byte("# comment\n"+identity.String()+"\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -9,10 +9,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store"
 )
@@ -29,12 +28,8 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("umount: %v: %s", err, out)
 		}
 	})
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	keyFile, folder := filepath.Join(t.TempDir(), "key"), filepath.Join(disk, "binlog")
-	err = errors.Join(os.WriteFile(keyFile, []byte(identity.String()), 0o600), os.Mkdir(folder, 0o700), os.Mkdir(filepath.Join(disk, "store"), 0o700))
+	err := errors.Join(os.WriteFile(keyFile, []byte(testkit.NewRecoveryKey()), 0o600), os.Mkdir(folder, 0o700), os.Mkdir(filepath.Join(disk, "store"), 0o700))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup"
 	"github.com/scloudstack/pharos/backup/dblog"
 	db "github.com/scloudstack/pharos/database"
@@ -30,12 +28,8 @@ func (noProgress) Done(int64, int64)  {}
 // newKey makes the file recovery.key in a folder.
 func newKey(t *testing.T, dir string) backup.Key {
 	t.Helper()
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	path := filepath.Join(dir, "recovery.key")
-	if err := os.WriteFile(path, []byte(identity.String()), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(testkit.NewRecoveryKey()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	key, err := backup.ReadKey(path)

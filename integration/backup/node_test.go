@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup/dblog"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
@@ -49,17 +47,13 @@ func newNodeWith(t *testing.T, shopdb postgresql, stock *mariadb, vault *storete
 	t.Helper()
 	n := nodeIn(t, t.TempDir())
 	n.vault, n.bucket = vault, bucket
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
 	lock := ""
 	if bucket.Lock.Period > 0 {
 		lock = fmt.Sprintf(", lock: %.0fs", bucket.Lock.Period.Seconds())
 	}
 	testkit.WriteFiles(t, n.dir, map[string]string{
 		"images/a.raw": strings.Repeat("image", 1<<20),
-		"recovery.key": identity.String(),
+		"recovery.key": testkit.NewRecoveryKey(),
 		"shopdb.dsn":   shopdb.dsn(),
 		"stock.dsn":    stock.dsn("pharos_backup:change-me"),
 		"pharos.yaml": fmt.Sprintf(`

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"filippo.io/age"
 	"github.com/kopia/kopia/repo"
 	"github.com/kopia/kopia/repo/blob/s3"
 	"github.com/kopia/kopia/snapshot"
@@ -20,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
@@ -30,7 +30,7 @@ func benchAsOf(ctx context.Context, o options) {
 	dir := must(os.MkdirTemp(o.dir, "pharos-bench-"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	check(os.WriteFile(filepath.Join(dir, "credentials"), []byte(accessKey+" "+secretKey), 0o600))
-	check(os.WriteFile(filepath.Join(dir, "key"), []byte(must(age.GenerateX25519Identity()).String()), 0o600))
+	check(os.WriteFile(filepath.Join(dir, "key"), []byte(testkit.NewRecoveryKey()), 0o600))
 	for _, kind := range []string{"versitygw", "minio"} {
 		if !o.peer(kind) {
 			continue

@@ -11,8 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/internal/api"
 	"github.com/scloudstack/pharos/replication"
@@ -76,7 +74,7 @@ func besideOnce(ctx context.Context, o options, s *session, data string, zone zo
 	first, second := testkit.NewNode(s, nil, dir, "first"), testkit.NewNode(s, nil, dir, "second")
 	second.Wrapper = priorityOfUnit(s)
 	testkit.WriteFiles(s, dir, map[string]string{
-		"gossip.keys": testkit.NewGossipKey(), "recovery.key": must(age.GenerateX25519Identity()).String(),
+		"gossip.keys": testkit.NewGossipKey(), "recovery.key": testkit.NewRecoveryKey(),
 		"pharos.yaml": fmt.Sprintf(besideConfig, testkit.FreePort(s), first.NewKey(), testkit.FreePort(s), second.NewKey(),
 			target.port, zone.name, zone.path, must(os.MkdirTemp(data, "vault")), filepath.Join(data, "source")),
 	})

@@ -20,10 +20,10 @@ import (
 	"syscall"
 	"time"
 
-	"filippo.io/age"
 	"github.com/minio/minio-go/v7"
 
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/store"
 )
@@ -140,7 +140,7 @@ func recoverOnce(ctx context.Context) error {
 func newImage(ctx context.Context, o options) (_ *image, remove func()) {
 	dir := must(os.MkdirTemp(o.dir, "pharos-bench-"))
 	check(os.WriteFile(filepath.Join(dir, "credentials"), []byte(accessKey+" "+secretKey), 0o600))
-	check(os.WriteFile(filepath.Join(dir, "key"), []byte(must(age.GenerateX25519Identity()).String()), 0o600))
+	check(os.WriteFile(filepath.Join(dir, "key"), []byte(testkit.NewRecoveryKey()), 0o600))
 	i := &image{ctx: ctx, dir: dir, size: o.size, server: startS3(ctx, "versitygw", filepath.Join(dir, "versitygw"))}
 	return i, func() { _ = os.RemoveAll(dir) }
 }

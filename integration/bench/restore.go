@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"filippo.io/age"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/scloudstack/pharos/integration/lab/host"
@@ -216,7 +215,7 @@ func (d *lostDatabase) configure() {
 	check(os.Mkdir(d.dir+"/etc", 0o700))
 	fill := strings.NewReplacer("DIR", d.dir, "VAULT", d.vaultAddress, "ACCESS", accessKey, "SECRET", secretKey, "CORES", fmt.Sprint(runtime.NumCPU()),
 		"KEY-city", d.city.NewKey(), "KEY-remote", d.remote.NewKey(),
-		"GOSSIP", testkit.NewGossipKey(), "RECOVERY", must(age.GenerateX25519Identity()).String())
+		"GOSSIP", testkit.NewGossipKey(), "RECOVERY", testkit.NewRecoveryKey())
 	for name, text := range files {
 		files[name] = fill.Replace(text)
 	}

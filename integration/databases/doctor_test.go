@@ -16,7 +16,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"filippo.io/age"
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -97,7 +96,7 @@ func newExamined(t *testing.T) *examined {
 	}
 	e.files = map[string]string{
 		"pharos.yaml": strings.NewReplacer(replace...).Replace(examinedConfig), "shop.zone": examinedZone,
-		"gossip.keys": testkit.NewGossipKey(), "s3.key": storetest.AccessKey + " " + storetest.SecretKey, "recovery.key": newRecoveryKey(),
+		"gossip.keys": testkit.NewGossipKey(), "s3.key": storetest.AccessKey + " " + storetest.SecretKey, "recovery.key": testkit.NewRecoveryKey(),
 		"shopdb.credentials": "monitor pharos x\nadmin pharos_admin x\nbackup pharos_backup x\n",
 	}
 	e.writeFiles(e.dir+"/nodes", e.files)
@@ -115,11 +114,6 @@ func newExamined(t *testing.T) *examined {
 		"--pdeathsig=KILL", "sh", "-c", `shift; exec "$0" "$@"`, e.dir + "/" + filepath.Base(testkit.Program(t)),
 	}
 	return e
-}
-
-func newRecoveryKey() string {
-	key, _ := age.GenerateX25519Identity()
-	return key.String()
 }
 
 func (e *examined) install(programs ...string) {
@@ -311,7 +305,7 @@ func (e *examined) mistakesOfRunningNodes() []mistake {
 	}
 	return []mistake{
 		{"another gossip key", "gossip.keys", "", testkit.NewGossipKey(), nil, "ports … city-b … another gossip key"},
-		{"another recovery key", "recovery.key", "", newRecoveryKey(), nil, "keys … encrypted with another key"},
+		{"another recovery key", "recovery.key", "", testkit.NewRecoveryKey(), nil, "keys … encrypted with another key"},
 		{name: "firewall", plant: firewall, named: "ports … city-b STAMP … no answer … allow udp port 862\n" +
 			"city-b DNS … allow tcp port 53\ncity-b gossip … allow udp port 7946"},
 		{name: "stopped replica", plant: func(string) func() {

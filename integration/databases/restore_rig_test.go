@@ -121,7 +121,7 @@ func startRestoring(t *testing.T, e restorable, config string, without ...string
 	}
 	e.run("city-a", "mkdir", "-p", "nodes/vault")
 	r.configure(strings.NewReplacer("ENGINE", e.name, "SERVERS", e.dir, " CITY", "").Replace(config), e.dsn)
-	files := map[string]string{"recovery.key": newRecoveryKey(), "stop": e.stopScript, "start": e.startScript}
+	files := map[string]string{"recovery.key": testkit.NewRecoveryKey(), "stop": e.stopScript, "start": e.startScript}
 	for _, site := range sites {
 		files[addresses[site]+"-backup.dsn"] = fmt.Sprintf(e.backupDSN, addresses[site])
 	}

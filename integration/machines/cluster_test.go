@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/integration/hypervisor"
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -44,12 +42,10 @@ func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, dir: testkit.ShortDir(t)}
 	c.words = []string{"DNSPORT", fmt.Sprint(testkit.FreePort(t)), "DIR", c.dir, "GUEST", hypervisor.HostElements}
-	identity, err := age.GenerateX25519Identity()
-	must(t, err)
 	must(t, os.Chmod(c.dir, 0o755))
 	must(t, os.Mkdir(c.dir+"/vault", 0o755))
 	testkit.WriteFiles(t, c.dir, map[string]string{
-		"gossip.keys": testkit.NewGossipKey(), "recovery.key": identity.String(),
+		"gossip.keys": testkit.NewGossipKey(), "recovery.key": testkit.NewRecoveryKey(),
 		"shop.zone": "@ 300 IN SOA ns1 hostmaster 1 3600 600 604800 300\n@ 300 IN NS ns1\nns1 300 IN A 127.0.0.1\n",
 	})
 	return c

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/internal/api"
@@ -72,11 +70,9 @@ func newShop(t *testing.T) (city, remote shopSite) {
 		return s
 	}
 	city, remote = site("city", "127.0.83.1"), site("remote", "127.0.83.2")
-	key, err := age.GenerateX25519Identity()
-	city.check(err)
 	city.check(os.Mkdir(filepath.Join(dir, "vault"), 0o700))
 	testkit.WriteFiles(t, dir, map[string]string{
-		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "recovery.key": key.String() + "\n", "program": fill(restoreProgram),
+		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "recovery.key": testkit.NewRecoveryKey() + "\n", "program": fill(restoreProgram),
 		"shop.zone": "@ 300 IN SOA ns1 hostmaster 1 3600 600 604800 300\n@ 300 IN NS ns1\nns1 300 IN A 127.0.83.1\n",
 	})
 	city.publish("first")

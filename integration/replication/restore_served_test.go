@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 	"github.com/scloudstack/pharos/store/storetest"
@@ -63,11 +61,9 @@ func newWiki(t *testing.T, interval string) (a, b, remote wikiHost) {
 		return h
 	}
 	a, b, remote = host("city-a", "127.0.84.1"), host("city-b", "127.0.84.2"), host("remote", "127.0.84.3")
-	key, err := age.GenerateX25519Identity()
-	a.check(err)
 	a.check(os.Mkdir(remote.srv+"/vault", 0o700))
 	testkit.WriteFiles(t, dir, map[string]string{
-		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "recovery.key": key.String() + "\n",
+		"pharos.yaml": config, "gossip.keys": testkit.NewGossipKey(), "recovery.key": testkit.NewRecoveryKey() + "\n",
 		"wiki.zone": "@ 300 IN SOA ns1 hostmaster 1 3600 600 604800 300\n@ 300 IN NS ns1\nns1 300 IN A 127.0.84.1\n",
 	})
 	a.upload("first", 30)

@@ -7,9 +7,8 @@ import (
 	"io"
 	"os"
 
-	"filippo.io/age"
-
 	"github.com/scloudstack/pharos/backup"
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/replication/meter"
 	"github.com/scloudstack/pharos/safeguard/safepath"
 	"github.com/scloudstack/pharos/store"
@@ -84,12 +83,8 @@ func open(ctx context.Context, top string) (func(int) error, error) {
 }
 
 func createRepository(ctx context.Context, top string) (*backup.Repository, error) {
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		return nil, err
-	}
 	keyFile, target := top+"/node/key", top+"/node/store"
-	if err := errors.Join(os.WriteFile(keyFile, []byte(identity.String()), 0o600), os.Mkdir(target, 0o700)); err != nil {
+	if err := errors.Join(os.WriteFile(keyFile, []byte(testkit.NewRecoveryKey()), 0o600), os.Mkdir(target, 0o700)); err != nil {
 		return nil, err
 	}
 	key, errKey := backup.ReadKey(keyFile)

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/testkit"
@@ -106,11 +105,7 @@ func TestKilledBackupsLeaveDNSAlone(t *testing.T) {
 		files = append(files, testkit.Path(t, "deploy/"+name))
 	}
 	g := Boot(t, files...)
-	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.Run("KEY=" + key.String() + "\n" + install)
+	g.Run("KEY=" + testkit.NewRecoveryKey() + "\n" + install)
 	const process = "systemctl show -p MainPID -p NRestarts pharos"
 	before := g.Run(process)
 	defer keepAsking(t, g)()

@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/scloudstack/pharos/integration/lab/host"
 )
 
@@ -108,6 +110,13 @@ func NewGossipKey() string {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	return base64.StdEncoding.EncodeToString(key) + "\n"
+}
+
+// NewRecoveryKey returns a line for recovery.key_file, of the kind that age-keygen makes on Debian 12 and 13.
+func NewRecoveryKey() string {
+	//lint:ignore SA1019 most users have such a key, and Debian's age reads no other
+	identity, _ := age.GenerateX25519Identity() // it never fails
+	return identity.String()
 }
 
 // Process returns the process of the last start, or nil before the first.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"filippo.io/age"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 func TestNodeKeyAndGossipKeys(t *testing.T) {
@@ -40,9 +40,7 @@ func TestRecoveryKey(t *testing.T) {
 	nodeKey := row{"node key", OK, "...", ""}
 	expect(t, in, "keys", nodeKey, row{"recovery key", Failed, "... does not exist", "... run age-keygen -o " + f.path("recovery.key")})
 
-	key, err := age.GenerateX25519Identity()
-	must(t, err)
-	f.write("recovery.key", key.String())
+	f.write("recovery.key", testkit.NewRecoveryKey())
 	expect(t, in, "keys", nodeKey,
 		row{"recovery key", OK, "... is valid and private", ""},
 		row{"recovery key for files in vault", NotTested, "...no recovery point...", ""})
