@@ -93,23 +93,23 @@ func raceJob(log string, flags ...string) job {
 	return j
 }
 
-// lane is a queue of packages in test-system.
-type lane struct {
+// stage is a queue of packages in test-system.
+type stage struct {
 	packages []string // the slowest first
 	jobs     int      // packages at a time
 	parallel int      // tests of a package at a time
 }
 
-// stages returns the order of test-system for some packages. The lanes of a stage run side by side.
-func stages(packages []string) [][]lane {
+// stages returns the order of test-system for some packages. Two stages at a time overload two cores.
+func stages(packages []string) []stage {
 	// Beside other tests, database servers wait so long for a processor that locks expire, emulated
 	// guests crawl, and the judge of the shop sees real outages.
-	alone := lane{[]string{"integration/databases", "integration/machines"}, 1, 3}
-	nights := lane{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
-	busy := lane{[]string{"integration/backup", "integration/dashboard"}, 1, 4}
-	waiting := lane{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab"}, 2, 6}
-	stories := lane{[]string{"integration/stories"}, 1, 6} // their ramps and holds run in real time
-	parts := lane{nil, 3, 6}
+	alone := stage{[]string{"integration/databases", "integration/machines"}, 1, 3}
+	nights := stage{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
+	busy := stage{[]string{"integration/backup", "integration/dashboard"}, 1, 4}
+	waiting := stage{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab"}, 2, 6}
+	stories := stage{[]string{"integration/stories"}, 1, 6} // their ramps and holds run in real time
+	parts := stage{nil, 3, 6}
 	for _, pkg := range packages {
 		switch {
 		case !strings.HasPrefix(pkg, "integration"):
@@ -118,7 +118,7 @@ func stages(packages []string) [][]lane {
 			waiting.packages = append(waiting.packages, pkg)
 		}
 	}
-	return [][]lane{{nights}, {parts}, {alone}, {busy, waiting}, {stories}}
+	return []stage{nights, parts, alone, busy, waiting, stories}
 }
 
 // testSystem runs the tests that need root or real peers.
@@ -137,26 +137,24 @@ func (r *runner) testSystem(ctx context.Context) error {
 		}
 	}
 	var mu sync.Mutex // guards errs
-	for _, stage := range stages(slices.Sorted(maps.Keys(together))) {
+	for _, s := range stages(slices.Sorted(maps.Keys(together))) {
 		var workers sync.WaitGroup
-		for _, l := range stage {
-			queue := make(chan string, len(l.packages))
-			for _, pkg := range l.packages {
-				if together[pkg] != nil {
-					queue <- pkg
+		queue := make(chan string, len(s.packages))
+		for _, pkg := range s.packages {
+			if together[pkg] != nil {
+				queue <- pkg
+			}
+		}
+		close(queue)
+		for range s.jobs {
+			workers.Go(func() {
+				for pkg := range queue {
+					err := r.passInRoot(ctx, batch{tier: tier.SystemTesting, tests: together[pkg], parallel: s.parallel, recorded: true})
+					mu.Lock()
+					errs = append(errs, err)
+					mu.Unlock()
 				}
-			}
-			close(queue)
-			for range l.jobs {
-				workers.Go(func() {
-					for pkg := range queue {
-						err := r.passInRoot(ctx, batch{tier: tier.SystemTesting, tests: together[pkg], parallel: l.parallel, recorded: true})
-						mu.Lock()
-						errs = append(errs, err)
-						mu.Unlock()
-					}
-				})
-			}
+			})
 		}
 		workers.Wait()
 	}
