@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -175,6 +176,11 @@ func drainWithConflict(t *testing.T, changedAtA, changedAtB int) {
 		t.Fatalf("found the exit code %d, expected 3 and the conflict: %s", code, out)
 	}
 
+	// The copies move to the site of their new source, and an order to discard does not survive that.
+	remote.shows("city-b owns the copies", func(all []status) bool {
+		elsewhere := func(s status) bool { return s.Dataset == "uploads" && s.Owner != "city-b" }
+		return len(all) > 0 && !slices.ContainsFunc(all, elsewhere)
+	})
 	remote.pharos("replication", "run", "uploads", "--to", "files-a", "--discard")
 	if out := remote.pharos("drain", "site/city-a", "--reason", "test"); !strings.Contains(out, "All files") {
 		t.Errorf("expected a complete drain after the discard: %s", out)
