@@ -160,10 +160,10 @@ func (r *restoring) kill(site string) {
 	if _, err := fmt.Sscan(string(text), &pid); err != nil {
 		return
 	}
-	// The processes of PostgreSQL end with their parent.
 	if syscall.Kill(pid, syscall.SIGKILL) == nil {
 		testkit.Eventually(r.t, testkit.Gone(pid))
 	}
+	r.servers.awaitOrphans(site)
 	_ = os.Remove(file)
 }
 
