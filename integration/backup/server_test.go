@@ -93,7 +93,7 @@ func (s *server) run(name string, args ...string) {
 	}
 }
 
-// launch starts the server, again if it ends because processes of a killed one still run, until ready returns nil.
+// launch starts the server whenever it does not run, until ready returns nil.
 func (s *server) launch(ready func() error, name string, args ...string) {
 	s.t.Helper()
 	testkit.Eventually(s.t, func() error {
@@ -126,6 +126,7 @@ func (s *server) kill() {
 		_ = s.cmd.Process.Kill()
 		_ = s.cmd.Wait()
 		s.cmd = nil
+		testkit.AwaitOrphans(s.t, filepath.Join(s.dir, "data"))
 	}
 }
 

@@ -163,7 +163,7 @@ func (r *restoring) kill(site string) {
 	if syscall.Kill(pid, syscall.SIGKILL) == nil {
 		testkit.Eventually(r.t, testkit.Gone(pid))
 	}
-	r.servers.awaitOrphans(site)
+	testkit.AwaitOrphans(r.t, filepath.Join(r.servers.dir, site))
 	_ = os.Remove(file)
 }
 

@@ -117,28 +117,9 @@ func (s *servers) write(name, text string) {
 // launch starts a server and waits until it answers.
 func (s *servers) launch(site, name string, args ...string) {
 	s.t.Helper()
-	s.awaitOrphans(site)
+	testkit.AwaitOrphans(s.t, filepath.Join(s.dir, site))
 	s.begin(site, name, args...)
 	s.answers(site)
-}
-
-// awaitOrphans waits until the processes of a killed PostgreSQL server at a site have ended. They
-// outlive their parent for a moment, and a new server exits while they hold its shared memory.
-func (s *servers) awaitOrphans(site string) {
-	s.t.Helper()
-	data, err := os.Stat(filepath.Join(s.dir, site))
-	if err != nil {
-		return // no server has run there
-	}
-	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
-	for _, dir := range all {
-		name, _ := os.ReadFile(dir + "/comm") // the process may have ended
-		cwd, _ := os.Stat(dir + "/cwd")
-		if string(name) == "postgres\n" && os.SameFile(cwd, data) {
-			pid, _ := strconv.Atoi(filepath.Base(dir))
-			testkit.Eventually(s.t, testkit.Gone(pid))
-		}
-	}
 }
 
 // answers waits until servers answer.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 )
 
 // PostgreSQL returns the folder with the programs of PostgreSQL: that in $PHAROS_POSTGRESQL, or that of
@@ -26,4 +27,24 @@ func PostgreSQLVersion(t TB) string {
 	}
 	newest := slices.MaxFunc(servers, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
 	return filepath.Base(filepath.Dir(filepath.Dir(newest)))
+}
+
+// AwaitOrphans waits until no process of PostgreSQL works in a data directory, which need not exist.
+// The processes of a killed server outlive their parent for a moment. Meanwhile they can change files,
+// and a new server exits because they hold its shared memory.
+func AwaitOrphans(t TB, dataDir string) {
+	t.Helper()
+	data, err := os.Stat(dataDir)
+	if err != nil {
+		return
+	}
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, process := range processes {
+		name, _ := os.ReadFile(process + "/comm") // it may have ended
+		cwd, _ := os.Stat(process + "/cwd")
+		if string(name) == "postgres\n" && os.SameFile(cwd, data) {
+			pid, _ := strconv.Atoi(filepath.Base(process))
+			Eventually(t, Gone(pid))
+		}
+	}
 }
