@@ -185,9 +185,15 @@ func newTab(ctx context.Context, t *testing.T, base string, options ...chromedp.
 }
 
 // follow opens an address like a link in a chat or a terminal, after which browsers send fewer cookies.
+// It waits for the page behind the link.
 func (b *tab) follow(address string) {
 	b.t.Helper()
 	b.do(chromedp.Navigate(fmt.Sprintf(`data:text/html,<a href="%s">dashboard</a>`, address)), chromedp.Click(chromedp.CSS("a")))
+	// The link may lead to an empty page that loads the next one, which would abort a navigation of the test.
+	testkit.Within(b.t, patience, testkit.True("the page behind the link has loaded", func() bool {
+		hasLeftLink := b.text("head title") != "" // the page with the link has no title
+		return hasLeftLink && b.text("body") != ""
+	}))
 }
 
 func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
