@@ -12,10 +12,10 @@ type DatasetStatus struct {
 	Awaited map[SiteID]time.Time
 }
 
-// FilesAfter describes the files of an element of DatasetStatus.Awaited. clock formats a time.
-func FilesAfter(site SiteID, after time.Time, clock func(time.Time) string) string {
+// FilesAfter describes the files of DatasetStatus.Awaited. sites names one site or several. clock formats a time.
+func FilesAfter(sites string, after time.Time, clock func(time.Time) string) string {
 	if after.IsZero() {
-		return "files written at " + string(site)
+		return "files written at " + sites
 	}
-	return "files written at " + string(site) + " after " + clock(after)
+	return "files written at " + sites + " after " + clock(after)
 }

@@ -34,7 +34,7 @@ func (d Dataset) awaited(s State, source string) []Awaited {
 func (s Status) AwaitedFiles(clock func(time.Time) string) (remarks []string) {
 	for _, a := range s.Awaited {
 		if a.After.Before(s.Direction.Since) {
-			files := policy.FilesAfter(policy.SiteID(a.Site), a.After, clock)
+			files := policy.FilesAfter(a.Site, a.After, clock)
 			remarks = append(remarks, fmt.Sprintf("%s may still lack the %s: they follow when a copy reaches that site, unless they become conflicts", s.Dataset, files))
 		}
 	}
@@ -79,7 +79,7 @@ func (s Status) Doubts() (warnings []string) {
 
 // FilesBehindRows describes the time span in which a failover to the target brings rows, but not their files.
 func (s Status) FilesBehindRows(clock func(time.Time) string) string {
-	files := policy.FilesAfter(policy.SiteID(s.SourceSite), s.LastComplete(), clock)
+	files := policy.FilesAfter(s.SourceSite, s.LastComplete(), clock)
 	return fmt.Sprintf("%s: rows can name %s, which are missing until that site returns", s.Dataset, files)
 }
 
@@ -124,7 +124,7 @@ func Followed(all []Status) []Following {
 func (f Following) Text(clock func(time.Time) string) string {
 	text := "copied from " + f.Site
 	for _, a := range f.Awaited {
-		text += "; " + policy.FilesAfter(policy.SiteID(a.Site), a.After, clock) + " are not copied yet"
+		text += "; " + policy.FilesAfter(a.Site, a.After, clock) + " are not copied yet"
 	}
 	return text
 }

@@ -52,7 +52,7 @@ func (v *view) siteEffects(site policy.SiteID, since time.Time, affected []Servi
 	const follow = "follow when it returns, unless they become conflicts; rows can name them until then"
 	for _, d := range v.datasets {
 		if after, awaited := d.Awaited[site]; awaited {
-			files := policy.FilesAfter(site, after, v.clock)
+			files := policy.FilesAfter(string(site), after, v.clock)
 			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("now copied from %s; %s %s", d.Source, files, follow)})
 		} else if v.leftBehind(d, site) {
 			list = append(list, Effect{Name: d.Dataset, Text: fmt.Sprintf("the last files written at %s %s", site, follow)})

@@ -171,6 +171,7 @@ func (v *view) siteProblems(failed map[policy.SiteID]siteFailure, reports []Node
 		if s.State == Unreachable && v.HasQuorum && v.quorum.Margin == 0 {
 			const atRisk = "Quorum at risk: if one more site fails, automatic failover stops."
 			p.Advice, p.caveat = addSentence(p.Advice, atRisk), addSentence(p.caveat, atRisk)
+			p.brief = atRisk
 		}
 		v.warnOfRoutes(&p)
 		p.Provisional = p.Site != "" && p.Stage < 2
@@ -258,8 +259,11 @@ func (v *view) lostQuorum() []Problem {
 		// Such a node can't judge whether the others are lost. It has a problem of its own, with the next step.
 	case len(working) > 0:
 		p.Advice = addSentence(p.Advice, fmt.Sprintf("The endpoints in %s respond: start the nodes there, or repair the links to them.", words.And(working)))
+		p.brief = fmt.Sprintf("Automatic failover is off. Start the nodes in %s, or repair the links to them.", words.And(working))
 	case !critical:
-		p.Advice = fmt.Sprintf("Automatic failover is off until another site is reachable. Declare %s lost only if %s will stay down.", words.And(gone), words.Plural(len(gone), "it", "they"))
+		caution := fmt.Sprintf("Declare %s lost only if %s will stay down.", words.And(gone), words.Plural(len(gone), "it", "they"))
+		p.Advice = addSentence("Automatic failover is off until another site is reachable.", caution)
+		p.brief = addSentence("Automatic failover is off.", caution)
 		p.next = &policy.Order{Kind: policy.KindSiteLost, Sites: gone}
 	}
 	return []Problem{p}

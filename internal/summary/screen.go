@@ -104,8 +104,13 @@ func (s *screen) card(p Problem) Card {
 		reason = addSentence(reason, itemsText(p.Items))
 	}
 	effect := cmp.Or(p.effectText(), s.dataAtRisk(p, covered))
-	advice := cmp.Or(p.caveat, strings.TrimSpace(strings.TrimSuffix(p.Advice, p.routes)))
-	c.Lines = fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{effect, true}, sentence{advice, p.Site == ""}, sentence{p.routes, true})
+	linesWith := func(advice string) []string {
+		return fit(c, sentence{reason, advice == "" || p.Site != ""}, sentence{effect, true}, sentence{advice, p.Site == ""}, sentence{p.routes, true})
+	}
+	c.Lines = linesWith(cmp.Or(p.caveat, strings.TrimSpace(strings.TrimSuffix(p.Advice, p.routes))))
+	if c.height() > maxCardLines && p.brief != "" { // the data at risk matters more than the rest of the advice
+		c.Lines = linesWith(p.brief)
+	}
 	return c
 }
 
@@ -179,27 +184,52 @@ func (s *screen) dataAtRisk(p Problem, covered []Problem) string {
 // missingFiles names the datasets that lack files of failed sites, with the earliest time if that is
 // known; "" if there are none.
 func (s *screen) missingFiles(sites []policy.SiteID) (text string) {
-	lack := func(names []string, files string) {
-		text = addSentence(text, fmt.Sprintf("%s %s %s.", shorten(names), words.Plural(len(names), "lacks", "lack"), files))
-	}
+	var all []lack
 	for _, site := range sites {
-		var names, unturned []string
-		var times []time.Time
+		var awaited, unturned lack
 		for _, d := range s.datasets {
-			if since, awaited := d.Awaited[site]; awaited {
-				names, times = append(names, d.Dataset), append(times, since)
+			if since, is := d.Awaited[site]; is {
+				awaited.datasets = append(awaited.datasets, d.Dataset)
+				awaited.times = append(awaited.times, since)
 			} else if s.leftBehind(d, site) {
-				unturned = append(unturned, d.Dataset)
+				unturned.datasets = append(unturned.datasets, d.Dataset)
 			}
 		}
-		if len(names) > 0 {
-			lack(names, policy.FilesAfter(site, slices.MinFunc(times, time.Time.Compare), s.clock))
+		all = addLack(all, site, awaited)
+		all = addLack(all, site, unturned)
+	}
+	for _, l := range all {
+		files := "the last files written at " + words.And(l.sites)
+		if l.dated() {
+			files = policy.FilesAfter(words.And(l.sites), slices.MinFunc(l.times, time.Time.Compare), s.clock)
 		}
-		if len(unturned) > 0 {
-			lack(unturned, "the last files written at "+string(site))
-		}
+		text = addSentence(text, fmt.Sprintf("%s %s %s.", shorten(l.datasets), words.Plural(len(l.datasets), "lacks", "lack"), files))
 	}
 	return text
+}
+
+// lack is one sentence of missingFiles: each of its datasets lacks files of each of its sites.
+type lack struct {
+	datasets []string
+	sites    []policy.SiteID
+	times    []time.Time // from which files may be missing; none before the copy has turned
+}
+
+func (l lack) dated() bool { return len(l.times) > 0 }
+
+// addLack adds what is missing of a site. Sites with the same datasets share a sentence, to save room.
+func addLack(all []lack, site policy.SiteID, l lack) []lack {
+	if len(l.datasets) == 0 {
+		return all
+	}
+	i := slices.IndexFunc(all, func(o lack) bool { return slices.Equal(o.datasets, l.datasets) && o.dated() == l.dated() })
+	if i < 0 {
+		l.sites = []policy.SiteID{site}
+		return append(all, l)
+	}
+	all[i].sites = append(all[i].sites, site)
+	all[i].times = append(all[i].times, l.times...)
+	return all
 }
 
 // sentence is a line of a card. A line that is not vital gives way to the limit.
@@ -211,9 +241,8 @@ type sentence struct {
 // fit returns the lines of a card: all that are vital, and of the others the first ones for which
 // there is room.
 func fit(c Card, all ...sentence) []string {
-	height := func(text string) int { return (utf8.RuneCountInString(text) + cardColumns - 1) / cardColumns }
-	const age = "for 10m59s"
-	room := maxCardLines - height(c.Title+age) - height(c.Command)
+	c.Lines = nil
+	room := maxCardLines - c.height()
 	for _, s := range all {
 		if s.vital {
 			room -= height(s.text)
@@ -230,4 +259,19 @@ func fit(c Card, all ...sentence) []string {
 		lines = append(lines, s.text)
 	}
 	return slices.DeleteFunc(lines, func(text string) bool { return text == "" })
+}
+
+// height returns the number of lines that a card takes.
+func (c Card) height() int {
+	const age = "for 10m59s"
+	lines := height(c.Title+age) + height(c.Command)
+	for _, text := range c.Lines {
+		lines += height(text)
+	}
+	return lines
+}
+
+// height returns the number of lines that a text takes on a card.
+func height(text string) int {
+	return (utf8.RuneCountInString(text) + cardColumns - 1) / cardColumns
 }

@@ -88,6 +88,7 @@ type Problem struct {
 
 	// These are for its card.
 	caveat string          // the part of Advice that matters for the next step, if that is not all of it
+	brief  string          // one line that replaces the advice on a card that is too high; "" if there is none
 	routes string          // the part of Advice about the routes that unreachable nodes may keep
 	sites  []policy.SiteID // that are down, unreachable or drained, and so explain other problems
 	lacks  []policy.SiteID // whose endpoints would give the redundancy

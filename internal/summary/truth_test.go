@@ -304,6 +304,90 @@ func TestCardNamesAllDatasetsThatLackFiles(t *testing.T) {
 	wantOnScreen(t, screenOf(st, own), "uploads and invoices lack files written at city-a after 2026-12-16 23:00:00 UTC.")
 }
 
+func TestCardOfFailedSitesHasRoomForTheDataAtRisk(t *testing.T) {
+	const (
+		ofOneSite  = "uploads lacks files written at city-a after 11:59:00 UTC."
+		ofTwoSites = "uploads lacks files written at city-a and remote after 11:58:00 UTC."
+	)
+	for name, tc := range map[string]struct {
+		gone          []policy.SiteID
+		endpointsFail bool
+		faults        []policy.AlarmStatus
+		files         string
+		advice, brief string // with and without room
+	}{
+		"two sites fail": {
+			gone: []policy.SiteID{"city-a", "remote"}, endpointsFail: true, files: ofTwoSites,
+			advice: "until another site is reachable. Declare city-a and remote lost only if they will stay down.",
+			brief:  "Automatic failover is off. Declare city-a and remote lost only if they will stay down.",
+		},
+		"only their nodes fail": {
+			gone: []policy.SiteID{"city-a", "remote"}, files: ofTwoSites,
+			advice: "The endpoints in city-a and remote respond: start the nodes there",
+			brief:  "Automatic failover is off. Start the nodes in city-a and remote",
+		},
+		"a link fails": {
+			gone: []policy.SiteID{"city-a"}, files: ofOneSite,
+			faults: []policy.AlarmStatus{{Code: policy.AlarmLinkDown, Cause: "link/dwdm", Site: "city-a", Title: "link dwdm is down", Command: "pharos links dwdm"}},
+			advice: "so no traffic moves. Quorum at risk",
+			brief:  "Quorum at risk",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			st := threeSites(1)
+			st.Node, st.HasQuorum = "edge-b", len(tc.gone) == 1
+			answerWith(&st, 1)
+			for _, site := range tc.gone {
+				cutOff(&st, site)
+				if tc.endpointsFail {
+					fail(&st, site, "timeout")
+				}
+			}
+			own := NodeReport{Node: st.Node, Faults: tc.faults, Datasets: []policy.DatasetStatus{{
+				Dataset: "uploads", Source: "city-b",
+				Awaited: map[policy.SiteID]time.Time{"city-a": noon.Add(-time.Minute), "remote": noon.Add(-2 * time.Minute)},
+			}}}
+			wantOnScreen(t, screenOf(st, own), tc.files, tc.advice)
+			wantCardsToFit(t, st, own)
+
+			own.Faults = append(own.Faults, policy.AlarmStatus{
+				Code: policy.AlarmNoReplica, Cause: "replica", Database: "orders", DependsOn: []policy.SiteID{"city-a"}, Since: noon,
+			})
+			wantOnScreen(t, screenOf(st, own), "New commits of orders have no synchronous copy.", tc.files, tc.brief)
+			wantCardsToFit(t, st, own)
+		})
+	}
+}
+
+// wantCardsToFit expects at most five lines of 100 columns for each card.
+func wantCardsToFit(t *testing.T, st policy.Status, own NodeReport) {
+	t.Helper()
+	for _, c := range New(st, []NodeReport{own}).Cards {
+		lines := 0
+		for _, text := range append([]string{c.Title, c.Command}, c.Lines...) {
+			if text != "" {
+				lines += 1 + (len("  "+text)-1)/100
+			}
+		}
+		if lines > 5 {
+			t.Errorf("found %d lines, expected at most 5: %+v", lines, c)
+		}
+	}
+}
+
+func TestCardNamesTheSiteOfEachMissingFile(t *testing.T) {
+	st := threeSites(1)
+	st.Node, st.HasQuorum = "edge-b", false
+	answerWith(&st, 1)
+	cutOff(&st, "city-a")
+	cutOff(&st, "remote")
+	own := NodeReport{Datasets: []policy.DatasetStatus{
+		{Dataset: "uploads", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"city-a": {}}},
+		{Dataset: "invoices", Source: "city-b", Awaited: map[policy.SiteID]time.Time{"remote": {}}},
+	}}
+	wantOnScreen(t, screenOf(st, own), "uploads lacks files written at city-a. invoices lacks files written at remote.")
+}
+
 func TestRunHidesOnlyTheWarningsThatItCauses(t *testing.T) {
 	began := noon.Add(-time.Minute)
 	for name, tc := range map[string]struct {
