@@ -217,7 +217,8 @@ type lack struct {
 
 func (l lack) dated() bool { return len(l.times) > 0 }
 
-// addLack adds what is missing of a site. Sites with the same datasets share a sentence, to save room.
+// addLack adds the datasets that lack files of a site.
+// Sites with the same datasets share a sentence, so that the card is shorter.
 func addLack(all []lack, site policy.SiteID, l lack) []lack {
 	if len(l.datasets) == 0 {
 		return all
