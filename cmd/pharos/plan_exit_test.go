@@ -35,3 +35,12 @@ func TestRunThatRestoredTheServiceSucceeds(t *testing.T) {
 		}
 	}
 }
+
+func TestPausedRunNamesItsCause(t *testing.T) {
+	run := plan.Run{State: plan.Paused, Step: plan.StepStart, Problem: "run p-7f3a moves the same services"}
+	var out bytes.Buffer
+	err := (&app{out: &out, getenv: func(string) string { return "" }}).endRun(run)
+	if err == nil || !strings.Contains(out.String(), "p-7f3a moves the same services") {
+		t.Errorf("found %v and %q, expected an error and the cause", err, &out)
+	}
+}

@@ -170,6 +170,7 @@ func works(r *plan.Run) bool { return r.State == plan.Done || r.Restored() }
 func (a *app) endRun(run plan.Run) error {
 	if run.State == plan.Paused {
 		return errors.Join(a.printResult(run, func(p *page) {
+			p.linef("%s", words.Sentence(run.Problem))
 			p.linef("%s %s is paused in step %s. Repair the cause, then continue:", run.Verb(), run.ID, run.Step)
 			p.options(run)
 		}), printedError{exitFailed})
