@@ -32,13 +32,6 @@ func withApprovals(t *testing.T, night func(*desk)) {
 	}
 }
 
-func (d *desk) at(name policy.NodeID) (r *Runner) {
-	d.locked(func() {
-		r = d.nodes[slices.IndexFunc(d.nodes, func(n *node) bool { return n.Name == name })].process.runner
-	})
-	return r
-}
-
 func (d *desk) request(q Request) {
 	d.t.Helper()
 	q.Plan, q.Author, q.Reason = "p", cmp.Or(q.Author, "ann"), "a test"

@@ -235,6 +235,9 @@ func (r *Runner) StartGroup(ctx context.Context, q Request) (GroupRun, error) {
 	if waiting, found := all.unconfirmedGroup(q); found {
 		return waiting, nil
 	}
+	for i, c := range candidates {
+		candidates[i].err = cmp.Or(c.err, c.run.mayBegin(all, cfg))
+	}
 	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.arrived || all.underWay(c.run.Request) != "" })
 	if err := cmp.Or(err, q.mayStartGroup(candidates)); err != nil {
 		return GroupRun{}, err

@@ -140,15 +140,28 @@ func (m *Machine) Withdrawn(now time.Time) {
 	m.overtaken(preceded(string(m.To)+" could not be claimed", m.Messages()), now)
 }
 
-// Collides records that another run moves the same services. This happens if a run was started on each
-// side of a partition. Call it for the run that started later.
-func (m *Machine) Collides(other string) {
-	if m.State == Running {
-		m.pauseFor(words.Message{
-			Text:   fmt.Sprintf("run %s moves the same services and started earlier", other),
-			Remedy: fmt.Sprintf("run pharos plan abort %s, or abort the other", m.ID),
-		})
+// Collides records that another run moves the same services. This happens if two runs were started at the
+// same time, or one on each side of a partition. Call it for the run that started later.
+func (m *Machine) Collides(other *Run, now time.Time) {
+	reason := words.Message{Text: fmt.Sprintf("run %s moves the same services and started earlier", other.ID)}
+	sameRescue := !other.Planned() && other.To == m.To && other.State == Running
+	dispensable := m.Planned() || sameRescue
+	switch {
+	case m.State != Running:
+	case dispensable && m.changedNothing(): // a paused run would keep its locks, and outlast the other run
+		reason.Remedy = "see pharos plan status " + other.ID
+		m.reject([]words.Message{reason}, now)
+	default: // a rollback may undo what the other run needs, so an operator chooses
+		reason.Remedy = fmt.Sprintf("run pharos plan abort %s, or abort the other", m.ID)
+		m.pauseFor(reason)
 	}
+}
+
+// changedNothing reports whether the run can end without a rollback. The check of a fence counts as a
+// change, because a rescue takes the hold of a pair in it.
+func (m *Machine) changedNothing() bool {
+	changes := func(s StepRecord) bool { return s.Changed || s.Step == StepFence }
+	return !m.mayBeFenced() && m.Promoting.IsZero() && !slices.ContainsFunc(m.Steps, changes)
 }
 
 // Overtaken records that a database has got another primary since the start of the run. Its checks

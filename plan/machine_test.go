@@ -28,7 +28,7 @@ var update = flag.Bool("update", false, "rewrite the golden transcripts under te
 //	applied [ERROR]                    result of a change
 //	reverted [TEXT] | stuck TEXT       result of an attempt to revert a step
 //	confirm STATEMENT | resume | skip | abort
-//	takeover NODE | collides RUN
+//	takeover NODE | collides RUN KIND
 //	promoting                          the record of a new primary arrives
 //	+DURATION                          time passes
 func TestTranscripts(t *testing.T) {
@@ -152,7 +152,8 @@ func execute(m *Machine, word, text string, now time.Time) bool {
 	case "promoting":
 		m.PromotionStarted(now)
 	case "collides":
-		m.Collides(text)
+		id, kind, _ := strings.Cut(text, " ")
+		m.Collides(&Run{ID: id, Kind: Kind(kind), To: "remote", State: Running}, now)
 	case "overtaken":
 		m.Overtaken(text, now)
 	case "takeover":

@@ -44,6 +44,11 @@ func (r *Runner) Start(ctx context.Context, q Request) (Run, error) {
 	if c.err != nil {
 		return c.run, c.err
 	}
+	now, err := readRecords(ctx, r.cluster) // the check may have taken seconds
+	if err := cmp.Or(err, c.run.mayBegin(now, cfg), c.run.outpaced(c.all, now, cfg)); err != nil {
+		return c.run, err
+	}
+	c.all.runs = now.runs // the primaries stay those of the check, so that the run notices a failover since then
 	c.run.ID = c.run.Name() + c.all.freeSuffix([]string{c.run.Name()})
 	if q.SkipApprovals && c.plan.Approvals > 1 {
 		if err := r.RecordBypass(ctx, q.Author, q.Reason, fmt.Sprintf("%s %s", q.Verb(), c.run.ID)); err != nil {
@@ -290,6 +295,18 @@ func (r *Run) mayBegin(all records, cfg Config) error {
 	for _, other := range all.runs {
 		if err := r.replaces(&other, cfg); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// outpaced returns an error if a competing run has started after r, and was stored during its check. r must
+// not replace that run: the record of its promotion would be newer than r, and end r too.
+func (r *Run) outpaced(before, now records, cfg Config) error {
+	for _, other := range now.runs {
+		_, unknown := before.find(other.ID)
+		if unknown != nil && other.Started.After(r.Started) && r.competes(&other, cfg) {
+			return refuse(ErrConflict, "%s %s has started meanwhile: see pharos plan status %[2]s, or repeat the command to replace it", other.Verb(), other.ID)
 		}
 	}
 	return nil

@@ -54,7 +54,7 @@ const (
 	Done        State = "done"
 	Partial     State = "partially done" // some nodes or members were unreachable, or steps were skipped
 	RolledBack  State = "rolled back"
-	Rejected    State = "rejected" // the check found obstacles; nothing was changed
+	Rejected    State = "rejected" // the check found obstacles, or another run came first; nothing was changed
 	Replaced    State = "replaced" // a later run continues with the same services
 )
 
@@ -258,6 +258,18 @@ func (r *Run) OutageParts() string {
 	seconds := func(from, to time.Time) time.Duration { return max(0, to.Sub(from)).Round(time.Second) }
 	return fmt.Sprintf(": %s to detect, %s to decide, %s to execute, %s of DNS TTL",
 		seconds(r.Outage.Failed, detected), seconds(detected, decided), seconds(decided, r.Moved), r.Outage.TTL)
+}
+
+// WithoutDuplicates returns a copy of runs without those that were rejected while another run of the same
+// plan was under way. They are newer than that run, and would hide it where only the last run is shown.
+func WithoutDuplicates(runs []Run) []Run {
+	return slices.DeleteFunc(slices.Clone(runs), func(r Run) bool {
+		underWay := func(o Run) bool {
+			outlasts := !o.State.Final() || o.Ended.After(r.Ended)
+			return o.State != Rejected && o.sameObject(r.Request) && !o.Started.After(r.Started) && outlasts
+		}
+		return r.State == Rejected && slices.ContainsFunc(runs, underWay)
+	})
 }
 
 // mayBeFenced reports whether a rollback must lift a fence. An earlier owner may have fenced the source

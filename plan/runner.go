@@ -270,8 +270,8 @@ func (r *Runner) obey(ctx context.Context, m *Machine, plan Plan) {
 	if reason := all.failedOver(&m.Run, plan); reason != "" {
 		m.Overtaken(reason, time.Now())
 	}
-	if other := all.earlier(m.Run, r.config()); other != "" {
-		m.Collides(other)
+	if other := all.earlier(m.Run, r.config()); other != nil {
+		m.Collides(other, time.Now())
 	}
 	if c, given := all.newCommand(m.Run); err == nil && given {
 		m.Obey(c.Command, c.stamp, time.Now())

@@ -173,17 +173,17 @@ func (r records) newCommand(run Run) (stamped, bool) {
 	return c, given && c.stamp.Compare(run.Command) > 0
 }
 
-// earlier returns the ID of an unfinished run that moves the same services and started before r, or "".
-func (r records) earlier(run Run, cfg Config) string {
+// earlier returns an unfinished run that moves the same services and started before run, or nil.
+func (r records) earlier(run Run, cfg Config) *Run {
 	for _, other := range r.runs { // the oldest first
 		if other.ID == run.ID {
-			return ""
+			return nil
 		}
 		if run.competes(&other, cfg) && !slices.Contains(run.Replaces, other.ID) {
-			return other.ID
+			return &other
 		}
 	}
-	return ""
+	return nil
 }
 
 // find returns the run with this ID, or an error.

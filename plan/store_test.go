@@ -34,14 +34,17 @@ func TestEarlierRun(t *testing.T) {
 		{"another service", []Run{run("mail", Running), run("shop", Running)}, ""},
 		{"it started later", []Run{run("shop", Running), run("all", Running)}, ""},
 	} {
-		got := records{runs: tc.others}.earlier(run("shop", Running), Config{Plans: plans})
+		var got string
+		if other := (records{runs: tc.others}).earlier(run("shop", Running), Config{Plans: plans}); other != nil {
+			got = other.ID
+		}
 		if got != tc.want {
 			t.Errorf("%s: found %q, expected %q", tc.name, got, tc.want)
 		}
 	}
 	next := run("shop", Running)
 	next.Replaces = []string{"all-1"}
-	if got := (records{runs: []Run{run("all", Running), next}}).earlier(next, Config{Plans: plans}); got != "" {
-		t.Errorf("found %q, although its end is only not known yet", got)
+	if got := (records{runs: []Run{run("all", Running), next}}).earlier(next, Config{Plans: plans}); got != nil {
+		t.Errorf("found %q, although its end is only not known yet", got.ID)
 	}
 }

@@ -167,6 +167,12 @@ func (w *world) node(name policy.NodeID) *node {
 	return w.nodes[slices.IndexFunc(allNodes, func(n Node) bool { return n.Name == name })]
 }
 
+// at returns the runner of a node that is up.
+func (w *world) at(name policy.NodeID) (r *Runner) {
+	w.locked(func() { r = w.node(name).process.runner })
+	return r
+}
+
 func past(t time.Time) bool { return !time.Now().Before(t) }
 
 func (w *world) logf(format string, args ...any) {

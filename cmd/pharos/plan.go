@@ -247,8 +247,8 @@ func selectRun(ctx context.Context, c *api.Client, args []string, defaultID func
 // lastRunID returns the ID of the last run, group or drill. A real run that has not ended matters more than a drill.
 func lastRunID(all api.Plans) (string, error) {
 	var last *plan.Run
-	if n := len(all.Runs); n > 0 {
-		last = &all.Runs[n-1]
+	if runs := plan.WithoutDuplicates(all.Runs); len(runs) > 0 {
+		last = &runs[len(runs)-1]
 	}
 	if n := len(all.Drills); n > 0 && (last == nil || last.State.Final() && all.Drills[n-1].Started.After(last.Started)) {
 		return all.Drills[n-1].ID, nil

@@ -211,9 +211,10 @@ func (p *page) plans(all api.Plans) {
 		return
 	}
 	t := newTable("", "PLAN", "FROM", "TO", "SERVICES", "DATABASES", "DATASETS", "LAST RUN")
+	runs := plan.WithoutDuplicates(all.Runs)
 	for _, s := range all.Plans {
 		last := "never executed"
-		for _, r := range all.Runs {
+		for _, r := range runs {
 			if r.Plan == s.Name {
 				changed := slices.MaxFunc([]time.Time{r.Started, r.Ended}, time.Time.Compare)
 				last = r.ID + ", " + string(r.State) + ", " + ago(time.Now(), changed)

@@ -181,6 +181,7 @@ type planData struct {
 // recoveryPlans returns the disaster-recovery plans with the result of their last regular check.
 func (s *state) recoveryPlans() any {
 	var list []planData
+	runs := plan.WithoutDuplicates(s.plans.Runs)
 	for _, p := range s.plans.Plans {
 		d := planData{Name: p.Name, Text: words.Join(p.From, ", ") + " → " + string(p.To) + words.Prefix(", after ", plan.NamePlans(p.After)), Obstacles: p.Obstacles, Last: "never executed"}
 		d.Goals = append([]meterData{s.recoveryTime(p)}, s.planLoss(p)...)
@@ -188,7 +189,7 @@ func (s *state) recoveryPlans() any {
 			d.DryRun = dryRunURL(p.Name, s.nextKind(p))
 		}
 		d.Goals = append(d.Goals, s.lastDrill(p)...)
-		for _, r := range s.plans.Runs { // the newest run is last
+		for _, r := range runs { // the newest run is last
 			if r.Plan == p.Name {
 				d.Last = fmt.Sprintf("last run: %s, %s, %s", r.Verb(), r.State, s.clock(r.Started)) + words.Prefix(", approved by ", r.Approvers())
 			}
