@@ -157,12 +157,22 @@ func (o *operator) followError(c judge.Command, chain int) {
 	}
 }
 
-// run runs a command on the host of a node, and answers its questions.
+// run is runWithin for commandTimeout. It is no failure if a run continues after that time.
 func (o *operator) run(node, command string) judge.Command {
+	const timedOut = 124
+	c := o.runWithin(commandTimeout, node, command)
+	if c.Exit == timedOut && strings.Contains(c.Stderr, "The run continues") {
+		c.Exit = 0
+	}
+	return c
+}
+
+// runWithin runs a command on the host of a node, and answers its questions. It stops the command after limit.
+func (o *operator) runWithin(limit time.Duration, node, command string) judge.Command {
 	c := judge.Command{From: time.Now(), Node: node, Text: command}
 	s, err := o.site(node)
 	if err == nil {
-		err = o.converse(s, &c)
+		err = o.converse(s, &c, limit)
 	}
 	if err != nil {
 		c.Exit, c.Stderr = -1, err.Error()
@@ -171,9 +181,9 @@ func (o *operator) run(node, command string) judge.Command {
 	return c
 }
 
-func (o *operator) converse(s *site, c *judge.Command) error {
-	const prompt, timedOut = "Confirm (yes/no)?", 124
-	cmd := command(context.Background(), s.edge, fmt.Sprintf("timeout %.0f %s", commandTimeout.Seconds(), c.Text))
+func (o *operator) converse(s *site, c *judge.Command, limit time.Duration) error {
+	const prompt = "Confirm (yes/no)?"
+	cmd := command(context.Background(), s.edge, fmt.Sprintf("timeout %.0f %s", limit.Seconds(), c.Text))
 	var stdout strings.Builder
 	cmd.Stdout = &stdout
 	answers, err := cmd.StdinPipe()
@@ -199,9 +209,6 @@ func (o *operator) converse(s *site, c *judge.Command) error {
 	}
 	_ = cmd.Wait()
 	c.Stdout, c.Exit = stdout.String(), cmd.ProcessState.ExitCode()
-	if c.Exit == timedOut && strings.Contains(c.Stderr, "The run continues") {
-		c.Exit = 0
-	}
 	return nil
 }
 

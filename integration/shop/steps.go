@@ -12,6 +12,7 @@ import (
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/shop/judge"
+	"github.com/scloudstack/pharos/integration/testkit"
 )
 
 // step is a word of the scripts of nights, and of the prompt.
@@ -171,9 +172,9 @@ func atPart(do func(*faults, part) error) func(*night, []string) error {
 	}
 }
 
-// runCommand runs planned work.
+// runCommand runs planned work to its end, because the judge expects from then on that all parts work.
 func (n *night) runCommand(args []string) error {
-	c := n.operator.run(args[0], strings.Join(args[1:], " "))
+	c := n.operator.runWithin(testkit.Timeout, args[0], strings.Join(args[1:], " "))
 	if c.Exit != 0 {
 		return fmt.Errorf("exit code %d: %s%s", c.Exit, c.Stdout, c.Stderr)
 	}
