@@ -5,6 +5,7 @@ package cores
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,6 +22,9 @@ import (
 
 // startWithin is far longer than a daemon needs to open its terminal.
 const startWithin = time.Minute
+
+// frrPrograms is the folder of FRR's daemons in Debian.
+const frrPrograms = "/usr/lib/frr/"
 
 // Router is a core router.
 type Router struct {
@@ -86,17 +90,27 @@ func (r *Router) start(name string, args ...string) error {
 }
 
 func (r *Router) startFRR() error {
-	for _, daemon := range []string{"zebra", "bfdd", "bgpd"} {
+	daemons := []string{"zebra", "bfdd", "bgpd"}
+	// FRR starts mgmtd since version 9. Without it, zebra 10 logs 300 errors per second.
+	if _, err := os.Stat(frrPrograms + "mgmtd"); err == nil {
+		daemons = slices.Insert(daemons, 0, "mgmtd")
+	}
+	// No option moves the sockets of mgmtd into r.dir. A path space separates them from those of other routers.
+	pathSpace := rand.Text()
+	if err := os.MkdirAll(filepath.Join("/run/frr", pathSpace), 0o755); err != nil {
+		return err
+	}
+	for _, daemon := range daemons {
 		args := []string{
-			"-u", "root", "-g", "frrvty", "-f", "/dev/null", "-P", "0", "--vty_socket", r.dir, "-z", filepath.Join(r.dir, "zserv.api"),
+			"-N", pathSpace, "-u", "root", "-g", "frrvty", "-P", "0", "--vty_socket", r.dir,
 			"-i", filepath.Join(r.dir, daemon+".pid"), "--log", "file:" + filepath.Join(r.dir, daemon+".log"),
 		}
-		if help, _ := exec.Command("/usr/lib/frr/"+daemon, "--help").Output(); strings.Contains(string(help), "--bfdctl") { // FRR 10 has no such socket
+		if help, _ := exec.Command(frrPrograms+daemon, "--help").Output(); strings.Contains(string(help), "--bfdctl") { // FRR 10 has no such socket
 			args = append(args, "--bfdctl", filepath.Join(r.dir, "bfdd.sock"))
 		}
 		terminal := filepath.Join(r.dir, daemon+".vty")
 		_ = os.Remove(terminal) // of the run before
-		if err := r.start("/usr/lib/frr/"+daemon, args...); err != nil {
+		if err := r.start(frrPrograms+daemon, args...); err != nil {
 			return err
 		}
 		if err := awaitFile(terminal); err != nil {
