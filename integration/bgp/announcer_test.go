@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/integration/lab/cores"
 	"github.com/scloudstack/pharos/integration/lab/host"
@@ -82,6 +83,7 @@ func (b *announcer) bfdUp(core *cores.Router, hop string) {
 		}
 		return err
 	})
+	time.Sleep(unprotectedTime)
 }
 
 // TestOtherAnnouncer measures the failures of TestKilled, TestBFD and TestNode with BIRD and a health

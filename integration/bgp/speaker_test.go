@@ -23,6 +23,10 @@ const (
 // stopTime is far longer than a clean stop takes.
 const stopTime = 30 * time.Second
 
+// unprotectedTime is the start of a BGP session, in which FRR 10.3 may ignore a failure of BFD. It compares
+// the times of both in whole seconds.
+const unprotectedTime = time.Second
+
 func route(address string, state bgp.State) bgp.Route {
 	return bgp.Route{VIP: netip.MustParseAddr(address), State: state}
 }
@@ -61,6 +65,9 @@ func (s *speaker) bfdUp() {
 		for _, p := range peers {
 			if !p.Up || p.BFD != "up" {
 				return fmt.Errorf("no BFD session of %s: %+v", s.cfg.Address, p)
+			}
+			if time.Since(p.Since) < unprotectedTime {
+				return fmt.Errorf("a session of %s has only just started: %+v", s.cfg.Address, p)
 			}
 		}
 		return nil
@@ -250,6 +257,9 @@ func TestBFD(t *testing.T) {
 	n.plug(h, "a")
 
 	s.bfdUp()
+	for _, core := range routers {
+		n.routed(core, vip, "10.1.0.5")
+	}
 	if err := s.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
