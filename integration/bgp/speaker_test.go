@@ -54,8 +54,14 @@ func (s *speaker) up(peers ...string) {
 	})
 }
 
-// bfdUp waits until all sessions are established and protected by BFD.
+// bfdUp waits until all sessions are established and have BFD.
 func (s *speaker) bfdUp() {
+	s.t.Helper()
+	s.bfdUpAtAge(0)
+}
+
+// bfdUpAtAge also waits until each BGP session has lasted for this time.
+func (s *speaker) bfdUpAtAge(age time.Duration) {
 	s.t.Helper()
 	eventually(s.t, func() error {
 		peers := s.status().Peers
@@ -66,8 +72,8 @@ func (s *speaker) bfdUp() {
 			if !p.Up || p.BFD != "up" {
 				return fmt.Errorf("no BFD session of %s: %+v", s.cfg.Address, p)
 			}
-			if time.Since(p.Since) < unprotectedTime {
-				return fmt.Errorf("a session of %s has only just started: %+v", s.cfg.Address, p)
+			if time.Since(p.Since) < age {
+				return fmt.Errorf("a session of %s is younger than %s: %+v", s.cfg.Address, age, p)
 			}
 		}
 		return nil
@@ -240,11 +246,15 @@ func TestBFD(t *testing.T) {
 	}
 	h := n.node("edge-a1")
 	s := startSpeaker(t, h, cfg)
-	s.set(route(vip, bgp.Announced))
-	s.bfdUp()
-	for _, core := range routers {
-		n.routed(core, vip, "10.1.0.5")
+	protected := func() {
+		t.Helper()
+		s.bfdUpAtAge(unprotectedTime)
+		for _, core := range routers {
+			n.routed(core, vip, "10.1.0.5")
+		}
 	}
+	s.set(route(vip, bgp.Announced))
+	protected()
 	n.unplug(h, "a")
 	n.lost("node unreachable", routers)
 	s.fails("10.1.0.1", "no TCP answer")
@@ -256,10 +266,7 @@ func TestBFD(t *testing.T) {
 	})
 	n.plug(h, "a")
 
-	s.bfdUp()
-	for _, core := range routers {
-		n.routed(core, vip, "10.1.0.5")
-	}
+	protected()
 	if err := s.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
