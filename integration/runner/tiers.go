@@ -108,7 +108,9 @@ func stages(packages []string) []stage {
 	nights := stage{[]string{"integration/shop"}, 1, 1} // two that start together on two cores cause real failovers
 	busy := stage{[]string{"integration/backup", "integration/dashboard"}, 1, 4}
 	waiting := stage{[]string{"integration/faults", "integration", "integration/replication", "integration/bgp", "integration/lab/lab"}, 2, 6}
-	stories := stage{[]string{"integration/stories"}, 1, 6} // their ramps and holds run in real time
+	// The ramps and holds of the stories run in real time. With six at a time on two slow cores, asking
+	// all nodes took longer than a step of a ramp, so they never seemed to agree.
+	stories := stage{[]string{"integration/stories"}, 1, 3}
 	parts := stage{nil, 3, 6}
 	for _, pkg := range packages {
 		switch {
