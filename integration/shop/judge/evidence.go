@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/plan"
 )
 
@@ -67,9 +66,23 @@ func (v *verdict) judgeFence(r plan.Run, s plan.StepRecord) {
 // promotedBetween reports whether a run or an automatic failover began to promote the server at a site
 // between two times.
 func (r *Record) promotedBetween(site string, from, to time.Time) bool {
-	p := Period{from, to}
-	return slices.ContainsFunc(r.Runs, func(run plan.Run) bool { return string(run.To) == site && p.contains(run.Promoting) }) ||
-		slices.ContainsFunc(r.promotions(), func(a failover.Report) bool { return string(a.To) == site && p.overlaps(Period{a.Claimed, a.Opened}) })
+	_, found := r.promotionIn(Period{from, to}, site)
+	return found
+}
+
+// promotionIn returns the time within a period at which the server at a site was promoted.
+func (r *Record) promotionIn(p Period, site string) (at time.Time, found bool) {
+	for _, run := range r.Runs {
+		if string(run.To) == site && p.contains(run.Promoting) {
+			return run.Promoting, true
+		}
+	}
+	for _, a := range r.promotions() {
+		if string(a.To) == site && p.overlaps(Period{a.Claimed, a.Opened}) {
+			return slices.MinFunc([]time.Time{a.Opened, p.To}, time.Time.Compare), true
+		}
+	}
+	return time.Time{}, false
 }
 
 // judgeWritable checks whether the server at a site accepted writes just after a step.

@@ -44,7 +44,7 @@ func (v *verdict) stillAwaited(o Order, at time.Time) bool {
 
 // judgeWriters checks that another server acknowledges orders only after its promotion.
 func (v *verdict) judgeWriters() {
-	orders := v.acknowledged(func(Order) bool { return true })
+	orders := v.inOrderOfStoring()
 	for i := 1; i < len(orders); i++ {
 		before, o := orders[i-1], orders[i]
 		if o.Row == before.Row {
@@ -55,6 +55,22 @@ func (v *verdict) judgeWriters() {
 			v.report(SilentWriters, o.Row, o.Ended, "%s acknowledged order %d, and then %s order %d without a promotion", before.Row, before.ID, o.Row, o.ID)
 		}
 	}
+}
+
+// inOrderOfStoring returns the acknowledged orders, sorted by their requests. An order that was under way during the
+// promotion of its server counts from that promotion: it can't have been stored before, so later orders may have
+// overtaken it. That happens to the requests that go to a site while it starts.
+func (r *Record) inOrderOfStoring() []Order {
+	orders := r.acknowledged(func(Order) bool { return true })
+	stored := map[int]time.Time{}
+	for _, o := range orders {
+		stored[o.ID] = o.Began
+		if promoted, found := r.promotionIn(Period{o.Began, o.Ended}, o.Row); found {
+			stored[o.ID] = promoted
+		}
+	}
+	slices.SortStableFunc(orders, func(a, b Order) int { return stored[a.ID].Compare(stored[b.ID]) })
+	return orders
 }
 
 // PlanAlarms are the codes of the alarms about plans and their runs.
