@@ -38,7 +38,8 @@ func (v *verdict) judgeLoss() {
 				v.applied[LossCopy]++
 			}
 			lost := v.lacked(v.Files[v.StoreSites[d.Target]], d.CompleteTo, w.At)
-			if lost = slices.DeleteFunc(lost, func(o Order) bool { return awaited(d, o) }); len(lost) > 0 {
+			excused := func(o Order) bool { return awaited(d, o) || o.File != d.SourceSite && v.unknowable(w, o) }
+			if lost = slices.DeleteFunc(lost, excused); len(lost) > 0 {
 				v.report(LossCopy, d.Target, w.At, "%s says that %s is complete to %s, but it lacks the files of %s", w.Node, d.Target, clock(d.CompleteTo), describe(lost))
 			}
 		}
@@ -68,7 +69,8 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		if _, inspected := v.Rows[m.Site].after(at); inspected && !completeTo.IsZero() {
 			v.applied[LossLag]++
 		}
-		if lost := v.missing(v.Rows, m.Site, completeTo, at); len(lost) > 0 {
+		lost := v.missing(v.Rows, m.Site, completeTo, at)
+		if lost = slices.DeleteFunc(lost, func(o Order) bool { return v.unknowable(w, o) }); len(lost) > 0 {
 			v.report(LossLag, w.Node+m.Site, w.At, "%s says that %s %s, but it lacks the rows of %s", w.Node, m.Site, statement, describe(lost))
 		}
 	}
@@ -85,6 +87,37 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 	}
 	next, _ := v.Rows[m.Site].after(w.At)
 	check("is complete to "+clock(m.CompleteTo), m.CompleteTo, next.Began.Add(applyTime))
+}
+
+// unknowable reports whether a node can't know of an order. A site that was declared lost can return before it reaches
+// the target of that failover. Its node then measures against the former primary.
+func (r *Record) unknowable(w View, o Order) bool {
+	unreachable := func(m lag.Member) bool { return m.Site == o.Row && m.Error != "" }
+	formerPrimary := func(m lag.Member) bool {
+		return m.Site != o.Row && m.Role == database.Primary && !r.promotedBetween(m.Site, o.Began, w.At)
+	}
+	unheardOf := func(run plan.Run) bool {
+		promoted := !run.Planned() && !run.Promoting.IsZero() && run.Promoting.Before(o.Ended)
+		return promoted && string(run.To) == o.Row && !r.heardOf(w, run)
+	}
+	return w.shows(unreachable) && w.shows(formerPrimary) && slices.ContainsFunc(r.Runs, unheardOf)
+}
+
+// heardOf reports whether a node has shown a run, or its target as the primary, from the promotion up to a view.
+func (r *Record) heardOf(w View, run plan.Run) bool {
+	isRun := func(open plan.Run) bool { return open.ID == run.ID }
+	isPromoted := func(m lag.Member) bool { return m.Site == string(run.To) && m.Role == database.Primary }
+	return slices.ContainsFunc(r.Views, func(earlier View) bool {
+		if earlier.Node != w.Node || !(Period{run.Promoting, w.At}).contains(earlier.At) {
+			return false
+		}
+		return slices.ContainsFunc(earlier.Runs, isRun) || earlier.shows(isPromoted)
+	})
+}
+
+// shows reports whether a view has a database server that meets a condition.
+func (w View) shows(condition func(lag.Member) bool) bool {
+	return slices.ContainsFunc(w.Databases, func(d lag.Status) bool { return slices.ContainsFunc(d.Members, condition) })
 }
 
 // missing is lacked without the orders that were given up.

@@ -10,6 +10,7 @@ import (
 	"github.com/scloudstack/pharos/database/lag"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 func secondOfNight(second int) time.Time {
@@ -130,6 +131,58 @@ func TestCopiesAfterProtect(t *testing.T) {
 		v.judgeProtection(run, plan.StepRecord{Ended: secondOfNight(35)})
 		if len(v.violations) > 0 != c.violated {
 			t.Errorf("%+v: found %v", c, v.violations)
+		}
+	}
+}
+
+// The cities return after a failover to the remote site. city-b has all that city-a has, but lacks an order at remote.
+func TestLossAfterFailoverElsewhere(t *testing.T) {
+	at := secondOfNight
+	for _, tt := range []struct {
+		name     string
+		alter    func(r *Record, earlier, now *View)
+		violated bool
+	}{
+		{"the node is cut off from the run", func(*Record, *View, *View) {}, false},
+		{"it has shown the run", func(r *Record, earlier, _ *View) { earlier.Runs = r.Runs }, true},
+		{"it has shown the new primary", func(_ *Record, earlier, _ *View) {
+			earlier.Databases = []lag.Status{{Members: []lag.Member{{Site: "remote", Role: database.Primary}}}}
+		}, true},
+		{"it reaches the new primary", func(_ *Record, _, now *View) { now.Databases[0].Members[2].Error = "" }, true},
+		{"it shows no primary", func(_ *Record, _, now *View) { now.Databases[0].Members[0].Role = database.Unknown }, true},
+		{"the run was planned", func(r *Record, _, _ *View) { r.Runs[0].Kind = plan.Switchover }, true},
+		{"the run promoted nothing", func(r *Record, _, _ *View) { r.Runs[0].Promoting = time.Time{} }, true},
+		{"the order is older than the run", func(r *Record, _, _ *View) { r.Runs[0].Promoting = at(55) }, true},
+		{"a failback has promoted city-a", func(r *Record, _, _ *View) {
+			r.Runs = append(r.Runs, plan.Run{Kind: plan.Switchover, To: "city-a", Promoting: at(44)})
+		}, true},
+		{"the order is from city-a", func(r *Record, _, _ *View) { r.Orders[0].Row, r.Orders[0].File = "city-a", "city-a" }, true},
+	} {
+		empty := &History{Inspections: []Inspection{{Began: at(60)}, {Began: at(70)}}}
+		complete := &History{Inspections: empty.Inspections, FirstSeen: map[int]time.Time{1: at(42)}}
+		places := map[string]*History{"city-a": complete, "city-b": empty, "remote": complete}
+		r := &Record{
+			Orders: []Order{{ID: 1, Began: at(41), Ended: at(42), Row: "remote", File: "remote"}},
+			Runs:   []plan.Run{{ID: "to-remote-1", Kind: plan.Failover, To: "remote", Promoting: at(31)}},
+			Rows:   places, Files: places, StoreSites: map[string]string{"files-b": "city-b"},
+		}
+		earlier := View{Node: "edge-b1", Asked: at(45), At: at(45)}
+		now := View{
+			Node: "edge-b1", Asked: at(50), At: at(50),
+			Datasets: []replication.Status{{Dataset: "uploads", SourceSite: "city-a", Target: "files-b", CompleteTo: at(49)}},
+			Databases: []lag.Status{{Members: []lag.Member{
+				{Site: "city-a", Role: database.Primary},
+				{Site: "city-b", Role: database.Replica, CompleteTo: at(49)},
+				{Site: "remote", Role: database.Unknown, Error: "unreachable"},
+			}}},
+		}
+		tt.alter(r, &earlier, &now)
+		r.Views = []View{earlier, now}
+		violations := r.Violations()
+		for _, rule := range []Rule{LossLag, LossCopy} {
+			if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == rule }) != tt.violated {
+				t.Errorf("%s: found %v, expected a violation of %s: %t", tt.name, violations, rule, tt.violated)
+			}
 		}
 	}
 }
