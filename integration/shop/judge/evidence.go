@@ -105,8 +105,11 @@ func (v *verdict) judgeProtection(r plan.Run, s plan.StepRecord) {
 			continue
 		}
 		v.judgeWritable(r, s, site, false)
+		if r.Database != "" && site == remote {
+			continue // a run within the pair waits only for the other member, and names it
+		}
 		copies := []map[string]*History{v.Rows}
-		if len(r.RestoredFiles()) == 0 && r.Dataset == "" { // the restore of a database says nothing about files
+		if len(r.RestoredFiles()) == 0 && r.Dataset == "" && r.Database == "" { // the restore or the run of a database says nothing about files
 			copies = append(copies, v.Files)
 		}
 		for _, places := range copies {

@@ -42,3 +42,39 @@ func TestOutageOfAReport(t *testing.T) {
 		}
 	}
 }
+
+// A run moves to city-a. After its step protect, one place lacks an order from before the run.
+func TestProtection(t *testing.T) {
+	at := secondOfNight
+	for _, tt := range []struct {
+		database string // of a run within the pair; "" for that of a plan
+		lacks    string
+		violated bool
+	}{
+		{"", "rows at city-b", true},
+		{"", "rows at remote", true},
+		{"", "files at city-b", true},
+		{"shopdb", "rows at city-b", true},
+		{"shopdb", "rows at remote", false},
+		{"shopdb", "files at city-b", false},
+	} {
+		place := func(name string) *History {
+			h := &History{Inspections: []Inspection{{Began: at(60)}}, FirstSeen: map[int]time.Time{}}
+			if name != tt.lacks {
+				h.FirstSeen[1] = at(3)
+			}
+			return h
+		}
+		r := Record{
+			Orders: []Order{{ID: 1, Began: at(1), Ended: at(2)}},
+			Rows:   map[string]*History{"city-b": place("rows at city-b"), "remote": place("rows at remote")},
+			Files:  map[string]*History{"city-b": place("files at city-b"), "remote": place("files at remote")},
+		}
+		run := plan.Run{Kind: plan.Failover, Database: tt.database, To: "city-a", Started: at(10)}
+		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
+		v.judgeProtection(run, plan.StepRecord{Step: plan.StepProtect, Ended: at(20)})
+		if len(v.violations) > 0 != tt.violated {
+			t.Errorf("database %q, no %s: found %v, expected a violation: %t", tt.database, tt.lacks, v.violations, tt.violated)
+		}
+	}
+}
