@@ -106,13 +106,33 @@ func (v *verdict) judgeAlarms(h Healthy) {
 	if !h.Repaired || h.length() > shortestGrace {
 		v.applied[SilentAlarm]++
 	}
+	pauses := v.pausesOfCopies(h)
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
-			if d, found := v.needless(h, p.Code, w.Asked, Grace(p.Code)); found && h.contains(w.At) {
+			grace := Grace(p.Code) + pauses[p.Cause]
+			if d, found := v.needless(h, p.Code, w.Asked, grace); found && h.contains(w.At) {
 				v.reportDelay(SilentAlarm, p.Cause, w.At, d, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Cause, p.Headline())
 			}
 		}
 	}
+}
+
+// firstRetry is the time from the start of a failed copy to its next attempt.
+const firstRetry = time.Minute
+
+// pausesOfCopies returns the time from a repair to the announced retry of each copy that had failed before it, by the
+// cause of its alarm. That alarm is true until the copy has run again.
+func (r *Record) pausesOfCopies(h Healthy) map[string]time.Duration {
+	pauses := map[string]time.Duration{}
+	for _, w := range r.Views {
+		for _, d := range w.Datasets {
+			retried := d.Condition == replication.Failing && d.Next.Sub(d.Started) <= firstRetry // otherwise Next is on schedule
+			if retried && (Period{d.Started, d.Next}).contains(h.From) {
+				pauses["replication/"+d.Dataset+"/"+d.Target] = d.Next.Sub(h.From)
+			}
+		}
+	}
+	return pauses
 }
 
 // needless reports whether an alarm has no reason at a time. The delay is zero if it follows no repair.

@@ -5,8 +5,10 @@ import (
 	"testing"
 
 	"github.com/scloudstack/pharos/database/failover"
+	"github.com/scloudstack/pharos/internal/summary"
 	"github.com/scloudstack/pharos/plan"
 	"github.com/scloudstack/pharos/policy"
+	"github.com/scloudstack/pharos/replication"
 )
 
 // No stall of the machine excuses lost data.
@@ -52,6 +54,35 @@ func TestWriters(t *testing.T) {
 		violations := r.Violations()
 		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == SilentWriters }) != tt.violated {
 			t.Errorf("%s: found %v, expected a violation: %t", tt.name, violations, tt.violated)
+		}
+	}
+}
+
+// All parts work from second 20 on. A backup has failed.
+func TestAlarmOfFailedCopy(t *testing.T) {
+	at := secondOfNight
+	for _, tt := range []struct {
+		name                 string
+		cause                string
+		started, next, shown int
+		violated             bool
+	}{
+		{"the retry is under way", "replication/shopdb/vault", 10, 70, 80, false},
+		{"the retry had its time", "replication/shopdb/vault", 10, 70, 116, true},
+		{"the backup failed after the repair", "replication/shopdb/vault", 21, 81, 80, true},
+		{"the next run is no retry", "replication/shopdb/vault", 10, 3600, 80, true},
+		{"the alarm is about another copy", "replication/uploads/files-r", 10, 70, 80, true},
+	} {
+		failed := replication.Status{Dataset: "shopdb", Target: "vault", Condition: replication.Failing, Started: at(tt.started), Next: at(tt.next)}
+		alarm := summary.Summary{Problems: []summary.Problem{{Code: policy.AlarmCopyFailing, Cause: tt.cause}}}
+		r := Record{Views: []View{
+			{Asked: at(30), At: at(30), Datasets: []replication.Status{failed}},
+			{Asked: at(tt.shown), At: at(tt.shown), Summary: alarm},
+		}}
+		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
+		v.judgeAlarms(Healthy{From: at(20), To: at(200), Repaired: true})
+		if len(v.violations) > 0 != tt.violated {
+			t.Errorf("%s: found %v, expected a violation: %t", tt.name, v.violations, tt.violated)
 		}
 	}
 }
