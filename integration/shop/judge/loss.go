@@ -89,8 +89,8 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 	check("is complete to "+clock(m.CompleteTo), m.CompleteTo, next.Began.Add(applyTime))
 }
 
-// unknowable reports whether a node can't know of an order. A site that was declared lost can return before it reaches
-// the target of that failover. Its node then measures against the former primary.
+// unknowable reports whether a node can't know of an order. After a failover to the remote site, a city can return
+// before it reaches that site. Its node then measures against the former primary.
 func (r *Record) unknowable(w View, o Order) bool {
 	unreachable := func(m lag.Member) bool { return m.Site == o.Row && m.Error != "" }
 	formerPrimary := func(m lag.Member) bool {
@@ -98,12 +98,12 @@ func (r *Record) unknowable(w View, o Order) bool {
 	}
 	unheardOf := func(run plan.Run) bool {
 		promoted := !run.Planned() && !run.Promoting.IsZero() && run.Promoting.Before(o.Ended)
-		return promoted && string(run.To) == o.Row && !r.heardOf(w, run)
+		return promoted && run.To == remote && o.Row == remote && !r.heardOf(w, run)
 	}
 	return w.shows(unreachable) && w.shows(formerPrimary) && slices.ContainsFunc(r.Runs, unheardOf)
 }
 
-// heardOf reports whether a node has shown a run, or its target as the primary, from the promotion up to a view.
+// heardOf reports whether a node has shown a run, or its target as the primary or in DNS, from the promotion up to a view.
 func (r *Record) heardOf(w View, run plan.Run) bool {
 	isRun := func(open plan.Run) bool { return open.ID == run.ID }
 	isPromoted := func(m lag.Member) bool { return m.Site == string(run.To) && m.Role == database.Primary }
@@ -111,7 +111,8 @@ func (r *Record) heardOf(w View, run plan.Run) bool {
 		if earlier.Node != w.Node || !(Period{run.Promoting, w.At}).contains(earlier.At) {
 			return false
 		}
-		return slices.ContainsFunc(earlier.Runs, isRun) || earlier.shows(isPromoted)
+		answered := earlier.Answer == string(run.To) && earlier.At.Before(w.At) // a view asks DNS after the status
+		return answered || slices.ContainsFunc(earlier.Runs, isRun) || earlier.shows(isPromoted)
 	})
 }
 

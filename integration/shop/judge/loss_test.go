@@ -148,6 +148,7 @@ func TestLossAfterFailoverElsewhere(t *testing.T) {
 		{"it has shown the new primary", func(_ *Record, earlier, _ *View) {
 			earlier.Databases = []lag.Status{{Members: []lag.Member{{Site: "remote", Role: database.Primary}}}}
 		}, true},
+		{"it has answered with the new site", func(_ *Record, earlier, _ *View) { earlier.Answer = "remote" }, true},
 		{"it reaches the new primary", func(_ *Record, _, now *View) { now.Databases[0].Members[2].Error = "" }, true},
 		{"it shows no primary", func(_ *Record, _, now *View) { now.Databases[0].Members[0].Role = database.Unknown }, true},
 		{"the run was planned", func(r *Record, _, _ *View) { r.Runs[0].Kind = plan.Switchover }, true},
