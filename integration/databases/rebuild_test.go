@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/scloudstack/pharos/integration/testkit"
 	"github.com/scloudstack/pharos/integration/tier"
 )
 
@@ -116,6 +117,37 @@ func TestRebuildThatDoesNotStart(t *testing.T) {
 	p.rebuild("city-a", "--full "+primary)
 	if copies := p.copies("city-a"); len(copies) != 2 {
 		t.Errorf("found the copies %s, expected another one", copies)
+	}
+}
+
+// TestRebuildNoticesLostPrimary lets the host of the primary restart while the script waits for its answer. That host
+// then sends nothing, so only the script can find out that the connection is gone.
+func TestRebuildNoticesLostPrimary(t *testing.T) {
+	tier.System(t)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	p.sql("remote", "SELECT pg_promote()")
+	p.sql("remote", `SET synchronous_commit = local; ALTER ROLE replicator SET search_path = public, pg_catalog;
+CREATE FUNCTION public.pg_postmaster_start_time() RETURNS text RETURN pg_sleep(3600)::text`)
+	script, out := p.startRebuild("city-a", "10.1.0.3:5432")
+	const waiting = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+	testkit.Until(t, "the script waits", func() bool { return p.sql("remote", "SELECT count(*) "+waiting) == "1" })
+	for _, command := range [][]string{
+		{"nft", "add table ip off; add chain ip off out { type filter hook output priority 0; }; add rule ip off out ip daddr 10.1.0.1 drop"},
+		{"ss", "--kill", "dst", "10.1.0.1"},
+		{"nft", "delete table ip off"},
+	} {
+		if _, err := p.network.hosts["remote"].Run(t.Context(), command[0], command[1:]...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	select {
+	case <-script.Ended():
+	case <-time.After(testkit.Timeout):
+		t.Fatal("the script still waits for its primary")
+	}
+	if script.How() == nil {
+		t.Errorf("found a success, expected an error:\n%s", out)
 	}
 }
 
