@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -62,10 +64,14 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 		if m.acceptedBy(s.target) {
 			m.former, m.needsRebuild = false, false
 			m.rejoin.Done()
+			if m.rejoin.Leased() {
+				missing = append(missing, words.Plainf("the voters have not recorded the end of the rebuild of %s", m))
+				change = "record the end of the rebuild"
+			}
 			continue
 		}
 		missing = append(missing, r.replicationProblem(m))
-		if m.rejoinDue() && !m.follows(s.target) {
+		if m.leftStopped() || m.rejoinDue() && !m.follows(s.target) {
 			change = "replicate from " + string(r.run.To)
 		}
 	}
@@ -94,6 +100,10 @@ func (r *databases) protect(ctx context.Context) error {
 			case s.paired(), m.RestoreOnly:
 			case s.target.Err != nil:
 			case s.target.reverted && !s.restored: // m may have commits that the target has lost
+			case m.acceptedBy(s.target) && m.rejoin.Leased(): // the voters would go on to distrust its data
+				failed = errors.Join(failed, m.rejoin.EndLease(ctx))
+			case m.leftStopped():
+				m.takeUpRebuild(ctx)
 			case !m.rejoinDue(), m.follows(s.target):
 			case r.kept(m): // only m has some transactions
 			case !r.mayReplace(ctx, m, s.target):
@@ -157,6 +167,24 @@ func (a *members) rebuilds() []Instance {
 
 // rejoinDue reports whether it is time for the next attempt to make a member a replica.
 func (m *member) rejoinDue() bool { return (m.Err == nil || m.needsRebuild) && m.rejoin.Due() }
+
+// leftStopped reports whether a rebuild of the voters seems to have stopped the server, and the run may take that up now.
+// They do not continue it while the primary is outside the pair.
+func (m *member) leftStopped() bool {
+	hostAnswers := errors.Is(m.Err, syscall.ECONNREFUSED) // attempts at a lost site would use up the copies of a day
+	takenUp := m.needsRebuild || m.rejoin.Rebuilt
+	return hostAnswers && !takenUp && m.rejoin.Due() && m.rejoin.Leased()
+}
+
+// takeUpRebuild lets the run finish a rebuild of the voters, if a majority confirms that it has not ended.
+func (m *member) takeUpRebuild(ctx context.Context) {
+	lease, err := m.rejoin.ReadLease(ctx)
+	if err != nil || lease.State != register.Claimed {
+		m.rejoin.Postpone(err)
+		return
+	}
+	m.needsRebuild, m.rejoin.Err = true, replicaset.ErrUnfinished // the run first stores that, which excludes other owners
+}
 
 // replicationProblem returns the reason why a member is not a replica of the new primary.
 func (r *databases) replicationProblem(m *member) words.Message {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/scloudstack/pharos/database"
@@ -14,6 +15,9 @@ import (
 
 // ErrUnreachable is the error of a server that does not answer.
 var ErrUnreachable error = &database.Error{Fault: database.Unreachable, Err: errors.New("no response in time")}
+
+// errStopped is the error of a host that answers while its server is stopped.
+var errStopped error = &database.Error{Fault: database.Unreachable, Err: syscall.ECONNREFUSED}
 
 // retransmission is the time between two attempts to reach a server.
 const retransmission = 250 * time.Millisecond
@@ -47,8 +51,11 @@ func (c *Client) Connect(ctx context.Context, _ *database.Config, m database.Mem
 	s := &Session{client: c, set: c.Set, site: m.Site, server: c.Set.Servers[m.Site]}
 	err := c.Do("", func() error {
 		s.stalls = c.stalls
-		if !s.arrives(ctx) || !s.server.Up() {
+		if !s.arrives(ctx) {
 			return ErrUnreachable
+		}
+		if !s.server.Up() {
+			return errStopped
 		}
 		s.boots, s.last = s.server.Boots, time.Now()
 		return cmp.Or(s.server.Refusal, c.Refusal)

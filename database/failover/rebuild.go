@@ -17,8 +17,7 @@ const (
 	leaseExpiry = 10 * time.Second
 )
 
-// lease is a register of its own for the rebuild of a member. It is claimed from the start of the program
-// until its success. That tells a server that a rebuild has stopped from one that an operator has stopped.
+// lease is a register of its own for the rebuild of a member: see replicaset.LeaseName.
 type lease struct {
 	register.Register // the last known value
 	registers         Registers
@@ -27,7 +26,7 @@ type lease struct {
 }
 
 func (p *pair) lease(member policy.SiteID) *lease {
-	name := p.db.Name + "/" + string(member)
+	name := replicaset.LeaseName(p.db.Name, member)
 	return &lease{p.registers.Get(name), p.registers, name, member}
 }
 

@@ -137,7 +137,7 @@ func (p *pair) follow(ctx context.Context, site, member policy.SiteID, halfDone 
 	case err != nil:
 		return "", err
 	case halfDone:
-		err = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
+		err = replicaset.ErrUnfinished
 	default:
 		err = p.rejoins[member].repoint(ctx, t, primary, replica)
 	}

@@ -50,18 +50,19 @@ var shortNights = []string{
 // usualNight is the duration of most nights, with their setup.
 const usualNight = 2 * time.Minute
 
-// onlyEngine has the nights whose subject is not the database, each with the one engine that plays it.
+// onlyEngine has the nights whose subject is not the database, or only one engine, each with the one engine that plays it.
 // Other nights play their failovers, switchovers and restores with both engines.
 var onlyEngine = map[string]string{
-	"cloud-by-name":      "postgresql",
-	"dataset-behind":     "mariadb",
-	"dead-balancer":      "mariadb",
-	"forged-record":      "postgresql",
-	"group":              "mariadb",
-	"public-domain":      "postgresql",
-	"public-domain-lost": "mariadb",
-	"refused-switchover": "postgresql",
-	"two-operators":      "mariadb",
+	"cloud-by-name":       "postgresql",
+	"dataset-behind":      "mariadb",
+	"dead-balancer":       "mariadb",
+	"forged-record":       "postgresql",
+	"group":               "mariadb",
+	"public-domain":       "postgresql",
+	"public-domain-lost":  "mariadb",
+	"rebuild-source-lost": "postgresql", // MariaDB needs no rebuild after a crash
+	"refused-switchover":  "postgresql",
+	"two-operators":       "mariadb",
 }
 
 // TestFixedNights plays each script in the folder nights with each engine. A night needs half a core, and more
