@@ -41,6 +41,7 @@ type databases struct {
 	holds    holds
 
 	fenceChecked time.Time // start of the last recheckFence
+	leasesFailed time.Time // last failure of endLeases
 }
 
 // replicaSet has the members of one database.

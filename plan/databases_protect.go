@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/scloudstack/pharos/database"
-	"github.com/scloudstack/pharos/database/register"
 	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy/words"
 	"github.com/scloudstack/pharos/safeguard/supervise"
@@ -31,7 +29,7 @@ func (r *databases) checkReplicas(ctx context.Context) Condition {
 			parts = append(parts, r.replicated(ctx, s))
 		}
 	}
-	c := join("", "", parts)
+	c := join("", "", append(parts, r.checkLeases()))
 	c.Rebuild, c.Errant, c.Searched, c.RealLosses = r.members.rebuilds(), r.errant, r.searched, r.losses
 	if c.Met && len(r.errant) > 0 {
 		c.Partial, c.remarks = true, []string{"Data was lost: " + words.Join(words.Each(r.errant, Errant.String), "; "), r.run.errantRemedy()}
@@ -64,10 +62,6 @@ func (r *databases) replicated(ctx context.Context, s replicaSet) Condition {
 		if m.acceptedBy(s.target) {
 			m.former, m.needsRebuild = false, false
 			m.rejoin.Done()
-			if m.rejoin.Leased() {
-				missing = append(missing, words.Plainf("the voters have not recorded the end of the rebuild of %s", m))
-				change = "record the end of the rebuild"
-			}
 			continue
 		}
 		missing = append(missing, r.replicationProblem(m))
@@ -93,6 +87,7 @@ func (r *databases) protect(ctx context.Context) error {
 		return err
 	}
 	failed := r.blockWrites(ctx) // a former primary has returned; the lock of this run keeps the guard out
+	failed = errors.Join(failed, r.endLeases(ctx))
 	var all supervise.WaitGroup
 	for _, s := range r.sets {
 		for _, m := range s.others {
@@ -100,12 +95,10 @@ func (r *databases) protect(ctx context.Context) error {
 			case s.paired(), m.RestoreOnly:
 			case s.target.Err != nil:
 			case s.target.reverted && !s.restored: // m may have commits that the target has lost
-			case m.acceptedBy(s.target) && m.rejoin.Leased(): // the voters would go on to distrust its data
-				failed = errors.Join(failed, m.rejoin.EndLease(ctx))
+			case r.kept(m): // only m has some transactions
 			case m.leftStopped():
 				m.takeUpRebuild(ctx)
 			case !m.rejoinDue(), m.follows(s.target):
-			case r.kept(m): // only m has some transactions
 			case !r.mayReplace(ctx, m, s.target):
 			case m.needsRebuild:
 				r.rebuild(ctx, m, s.target)
@@ -168,24 +161,6 @@ func (a *members) rebuilds() []Instance {
 // rejoinDue reports whether it is time for the next attempt to make a member a replica.
 func (m *member) rejoinDue() bool { return (m.Err == nil || m.needsRebuild) && m.rejoin.Due() }
 
-// leftStopped reports whether a rebuild of the voters seems to have stopped the server, and the run may take that up now.
-// They do not continue it while the primary is outside the pair.
-func (m *member) leftStopped() bool {
-	hostAnswers := errors.Is(m.Err, syscall.ECONNREFUSED) // attempts at a lost site would use up the copies of a day
-	takenUp := m.needsRebuild || m.rejoin.Rebuilt
-	return hostAnswers && !takenUp && m.rejoin.Due() && m.rejoin.Leased()
-}
-
-// takeUpRebuild lets the run finish a rebuild of the voters, if a majority confirms that it has not ended.
-func (m *member) takeUpRebuild(ctx context.Context) {
-	lease, err := m.rejoin.ReadLease(ctx)
-	if err != nil || lease.State != register.Claimed {
-		m.rejoin.Postpone(err)
-		return
-	}
-	m.needsRebuild, m.rejoin.Err = true, replicaset.ErrUnfinished // the run first stores that, which excludes other owners
-}
-
 // replicationProblem returns the reason why a member is not a replica of the new primary.
 func (r *databases) replicationProblem(m *member) words.Message {
 	if m.Err == nil && m.State.Unanswered && m.State.Stopped == "" {
@@ -226,7 +201,11 @@ func (r *databases) replicate(ctx context.Context, m, primary *member) {
 // rebuild starts the program that turns a server into a replica. The program stops the server, so the session and its
 // lock are given up.
 func (r *databases) rebuild(ctx context.Context, m, primary *member) {
-	if err := m.rejoin.Rebuild(ctx, r.rebuildSource(primary), nil); err != nil {
+	claim := func() error {
+		_ = m.rejoin.ClaimLease(ctx) // a run needs no majority; only a later run or the voters would miss the lease
+		return nil
+	}
+	if err := m.rejoin.Rebuild(ctx, r.rebuildSource(primary), claim); err != nil {
 		m.rejoin.Postpone(err)
 		return
 	}

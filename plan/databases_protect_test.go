@@ -16,13 +16,29 @@ import (
 func (w *world) loseRebuildSource() {
 	w.locked(func() { w.sites["city-a"].Foreign = true })
 	w.stopServer("city-a", 10*time.Second)
-	for w.leaseState() != register.Claimed {
-		time.Sleep(tick)
+	w.interruptRebuild("city-b")
+}
+
+// interruptRebuild switches a site off while city-a is rebuilt from it.
+func (w *world) interruptRebuild(source policy.SiteID) {
+	begun := make(chan struct{})
+	w.locked(func() {
+		w.observe = func(p bounded.Program) {
+			if p.Argv[0] == "rebuild" && p.Argv[1] == "city-a" {
+				w.observe = nil
+				close(begun)
+			}
+		}
+	})
+	select {
+	case <-begun:
+	case <-time.After(5 * time.Minute):
+		w.locked(func() { w.violate("city-a is not rebuilt") })
 	}
 	time.Sleep(databasetest.RebuildTime / 2)
 	w.locked(func() {
 		w.sites["city-a"].StartsAt = time.Now().Add(24 * time.Hour) // the program has moved its data away
-		w.switchOff("city-b")
+		w.switchOff(source)
 	})
 	time.Sleep(time.Minute)
 }
@@ -59,6 +75,39 @@ func TestRunFinishesRebuildOfVoters(t *testing.T) {
 			return recordTexts(w.await(ctx, run.ID, ended))
 		}, "orders, photos copied from remote")
 	}
+}
+
+// The remote site is lost while a run rebuilds city-a from it. The next run moves to city-b.
+func TestVotersFinishRebuildOfRun(t *testing.T) {
+	pairNight(t, database.PostgreSQL, nil, func(ctx context.Context, w *world) []string {
+		w.locked(func() { w.sites["city-a"].Foreign = true })
+		w.confirmed(ctx, Request{Plan: "p", Kind: Failover, Author: "ann", Reason: "r"})
+		w.interruptRebuild("remote")
+		run := w.confirmed(ctx, Request{Plan: "p", Kind: Failback, Unplanned: true, Site: "city-b", Author: "ann", Reason: "r"})
+		time.Sleep(3 * time.Minute)
+		w.locked(func() {
+			if !w.inSync("city-b") {
+				t.Errorf("city-a runs: %t, expected the replica of city-b", w.sites["city-a"].Up())
+			}
+		})
+		w.locked(w.repair)
+		return recordTexts(w.await(ctx, run.ID, ended))
+	}, "orders at city-b waits for city-a")
+}
+
+// A rebuild can fail before it stops its server, so that member can still be promoted.
+func TestRunEndsLeaseOfTarget(t *testing.T) {
+	pairNight(t, database.MariaDB, nil, func(ctx context.Context, w *world) []string {
+		w.execute(ctx, Request{Kind: Switchover})
+		if err := w.console().cluster.Members.Rejoin(&w.plan.Databases[0], "city-a", nil).ClaimLease(ctx); err != nil {
+			t.Fatal(err)
+		}
+		run := w.execute(ctx, Request{Kind: Failback, Site: "city-a"})
+		if w.leaseState() == register.Claimed {
+			t.Error("the voters still know of a rebuild of the primary")
+		}
+		return recordTexts(run)
+	}, "orders at city-a waits for city-b")
 }
 
 // A run calls no rebuild program for a server that an operator has stopped, or for a host that does not answer.

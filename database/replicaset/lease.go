@@ -12,11 +12,12 @@ import (
 // ErrUnfinished is the reason for the rebuild of a member whose lease is claimed. It wraps database.ErrRebuild.
 var ErrUnfinished = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
 
-// LeaseName returns the name of the register with the lease of a member. A voter claims it from the start of its rebuild
-// program until the success. That tells a server that a rebuild has stopped from one that an operator has stopped.
+// LeaseName returns the name of the register with the lease of a member. A voter or a run claims it before the rebuild
+// program, and ends it when the member needs no rebuild. So no rebuild has stopped a server whose lease is free.
+// Only databases with a pair have leases.
 func LeaseName(database string, member policy.SiteID) string { return database + "/" + string(member) }
 
-// Leased reports whether the voters have begun a rebuild of the member, and have not ended it. This node's copy of the
+// Leased reports whether a rebuild of the member has begun, and is not known to have ended. This node's copy of the
 // lease may be stale.
 func (j *Rejoin) Leased() bool {
 	return j.db.Failover != nil && j.cluster.Get(LeaseName(j.db.Name, j.site)).State == register.Claimed
@@ -25,6 +26,15 @@ func (j *Rejoin) Leased() bool {
 // ReadLease returns the current lease of the member. Its error wraps ErrNoMajority.
 func (j *Rejoin) ReadLease(ctx context.Context) (register.Register, error) {
 	return j.cluster.ReadRegister(ctx, LeaseName(j.db.Name, j.site))
+}
+
+// ClaimLease records that a rebuild of the member begins, whoever has the lease. Its error wraps ErrNoMajority.
+func (j *Rejoin) ClaimLease(ctx context.Context) error {
+	if j.db.Failover == nil {
+		return nil
+	}
+	_, err := j.cluster.ChangeRegister(ctx, register.Change{Database: LeaseName(j.db.Name, j.site), Kind: register.Force, Site: j.site})
+	return err
 }
 
 // EndLease records that the member needs no rebuild any more. Its error wraps register.ErrRefused or ErrNoMajority.
