@@ -41,7 +41,7 @@ type databases struct {
 	holds    holds
 
 	fenceChecked time.Time // start of the last recheckFence
-	leasesFailed time.Time // last failure of endLeases
+	leasesFailed time.Time // of the last change of a lease that has failed
 }
 
 // replicaSet has the members of one database.

@@ -15,6 +15,16 @@ import (
 // A rebuild stops its server, and fails if its primary is lost. Its lease tells the next run that this server awaits
 // another rebuild. The voters do not continue one while the primary is outside the pair.
 
+// claimLease records that the rebuild of a member begins. A run needs no majority, so it continues without that.
+func (r *databases) claimLease(ctx context.Context, m *member) {
+	if !r.leasesPause() && m.rejoin.ClaimLease(ctx) != nil {
+		r.leasesFailed = time.Now()
+	}
+}
+
+// leasesPause reports whether the voters have just failed to change a lease. Each attempt would hold up the run.
+func (r *databases) leasesPause() bool { return time.Since(r.leasesFailed) < replicaset.RejoinDelay }
+
 // leftStopped reports whether a rebuild seems to have stopped the server, and this run may take that up now.
 func (m *member) leftStopped() bool {
 	hostAnswers := errors.Is(m.Err, syscall.ECONNREFUSED) // attempts at a lost site would use up the copies of a day
@@ -36,7 +46,8 @@ func (m *member) takeUpRebuild(ctx context.Context) {
 // a server that an operator has stopped, and the voters would distrust its data.
 func (r *databases) obsoleteLeases() (list []*member) {
 	for _, s := range r.sets {
-		if s.target.Is(database.Primary) && s.target.rejoin.Leased() {
+		serves := s.target.Is(database.Primary) && s.target.Open() // if the voters have replaced it since, they rebuild it
+		if serves && s.target.rejoin.Leased() {
 			list = append(list, s.target)
 		}
 		if s.paired() { // the voters end the other leases
@@ -56,7 +67,7 @@ func (r *databases) checkLeases() Condition {
 	missing := words.Each(r.obsoleteLeases(), func(m *member) words.Message {
 		return words.Message{Text: "the voters have not recorded that " + m.String() + " needs no rebuild", Remedy: "see pharos cluster status"}
 	})
-	if time.Since(r.leasesFailed) < replicaset.RejoinDelay {
+	if r.leasesPause() {
 		return unmet(missing, "", "")
 	}
 	return unmet(missing, "", "record the end of a rebuild")

@@ -202,7 +202,7 @@ func (r *databases) replicate(ctx context.Context, m, primary *member) {
 // lock are given up.
 func (r *databases) rebuild(ctx context.Context, m, primary *member) {
 	claim := func() error {
-		_ = m.rejoin.ClaimLease(ctx) // a run needs no majority; only a later run or the voters would miss the lease
+		r.claimLease(ctx, m)
 		return nil
 	}
 	if err := m.rejoin.Rebuild(ctx, r.rebuildSource(primary), claim); err != nil {

@@ -13,7 +13,7 @@ import (
 var ErrUnfinished = fmt.Errorf("%w: the last one has not ended", database.ErrRebuild)
 
 // LeaseName returns the name of the register with the lease of a member. A voter or a run claims it before the rebuild
-// program, and ends it when the member needs no rebuild. So no rebuild has stopped a server whose lease is free.
+// program, and ends it when the member needs no rebuild. A stopped server whose lease is free is left alone.
 // Only databases with a pair have leases.
 func LeaseName(database string, member policy.SiteID) string { return database + "/" + string(member) }
 
