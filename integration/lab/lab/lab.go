@@ -140,7 +140,7 @@ func (l *Lab) must(err error) {
 	}
 }
 
-// dump shows the ends of the nodes' logs.
+// dump shows the ends of the nodes' logs, and the delays of the links.
 func (l *Lab) dump() {
 	for _, n := range l.nodes {
 		lines := strings.Split(strings.TrimSpace(n.log()), "\n")
@@ -148,6 +148,22 @@ func (l *Lab) dump() {
 	}
 	if text, err := os.ReadFile(l.path(partsLog)); err == nil && len(text) > 0 {
 		l.t.Logf("balancers and emulator:\n%s", text)
+	}
+	if l.wan != nil {
+		l.dumpDelays()
+	}
+}
+
+// dumpDelays shows how late the emulator was. That tells a true alarm about a slow link from a false one.
+func (l *Lab) dumpDelays() {
+	stats, err := l.wan.Stats()
+	if err != nil {
+		l.t.Logf("lab: read the delays of the links: %v", err)
+		return
+	}
+	for _, k := range l.links {
+		late := stats[k.wire][wan.A].Late
+		l.t.Logf("frames from %s on %s left late by %s (median), %s (p99), %s (maximum)", k.ends[0], k.name, late.P50, late.P99, late.Max)
 	}
 }
 
