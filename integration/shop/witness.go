@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -14,6 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/miekg/dns"
 
 	"github.com/scloudstack/pharos/integration/lab/lab"
 	"github.com/scloudstack/pharos/integration/shop/judge"
@@ -130,11 +133,16 @@ func (w *witness) keepOrdering(ctx context.Context) {
 	})
 }
 
+var errUnresolved = errors.New("the resolver has failed")
+
 // visit resolves the name of the shop. Each request of the visit has a new connection to that address.
 func (w *witness) visit() (visit, error) {
 	answer, err := lab.AskFrom(w.internet.Host, localhost, name)
 	if err != nil {
-		return visit{}, err
+		return visit{}, fmt.Errorf("%w: %w", errUnresolved, err)
+	}
+	if answer.Rcode == dns.RcodeServerFailure {
+		return visit{}, fmt.Errorf("%w: it answers %s", errUnresolved, answer)
 	}
 	if len(answer.Addresses) == 0 {
 		return visit{}, fmt.Errorf("the resolver answers %s", answer)
@@ -153,6 +161,7 @@ func (w *witness) visit() (visit, error) {
 func (w *witness) order(o *judge.Order) error {
 	v, err := w.visit()
 	if err != nil {
+		o.Unresolved = errors.Is(err, errUnresolved)
 		return err
 	}
 	if w.customer == nil {

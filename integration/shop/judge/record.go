@@ -48,6 +48,7 @@ type Order struct {
 	Began, Ended time.Time
 	Row, File    string // sites that acknowledged the row and the file; "" if the order failed
 	Error        string // "" if the order was acknowledged
+	Unresolved   bool   // the resolver gave no answer, or SERVFAIL
 }
 
 // Step is a failure, a repair or planned work.

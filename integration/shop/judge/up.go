@@ -18,11 +18,13 @@ const (
 
 // judgeUp checks that the customer could order while a node said that the shop is up.
 func (v *verdict) judgeUp() {
+	backoffs := v.resolverBackoffs()
 	for _, outage := range v.outages() {
 		if slices.ContainsFunc(v.Mistakes, func(m Mistake) bool { return m.overlaps(outage) }) {
 			continue
 		}
 		views := slices.DeleteFunc(slices.Clone(v.Views), func(w View) bool { return !outage.contains(w.Asked) || !outage.contains(w.At) })
+		views = slices.DeleteFunc(views, func(w View) bool { return w.Summary.Verdict.Up && v.waitsForResolver(w, backoffs) })
 		rule := UpInOutage
 		if slices.ContainsFunc(v.Runs, func(r plan.Run) bool { return r.Planned() && blocked(r).overlaps(outage) }) {
 			rule = UpInRun
@@ -33,6 +35,35 @@ func (v *verdict) judgeUp() {
 		v.judgeVerdicts(rule, outage, views)
 		v.judgeAlarm(rule, outage, views)
 	}
+}
+
+// resolverBackoffs returns the times after a period in which no node responded. The resolver doubles its pause
+// after each timeout, so it may ask again only when as much time has passed once more.
+func (r *Record) resolverBackoffs() (list []Period) {
+	var times []time.Time
+	for _, w := range r.Views {
+		times = append(times, w.At)
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	for i := 1; i < len(times); i++ {
+		if silence := times[i].Sub(times[i-1]); silence >= detection {
+			list = append(list, Period{times[i], times[i].Add(silence)})
+		}
+	}
+	return list
+}
+
+// waitsForResolver reports whether a node answered in DNS again, while the newest order failed in a backoff of the resolver.
+func (r *Record) waitsForResolver(w View, backoffs []Period) bool {
+	if w.Answer == "" || !slices.ContainsFunc(backoffs, func(p Period) bool { return p.contains(w.At) }) {
+		return false
+	}
+	for _, o := range slices.Backward(r.Orders) {
+		if !o.Began.After(w.Asked) {
+			return o.Unresolved || o.Error == "" // the latter ends the outage
+		}
+	}
+	return false
 }
 
 // long reports whether nodes have shown their status for longer than they need to detect an outage.

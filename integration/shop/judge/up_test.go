@@ -47,3 +47,37 @@ func TestWebhookMustKnowOfOutage(t *testing.T) {
 		}
 	}
 }
+
+// Orders fail from second 10 on, while the status says that the shop is up.
+func TestBackoffOfResolver(t *testing.T) {
+	for _, tt := range []struct {
+		name                string
+		nodeReturns, orders int // seconds
+		unresolved          bool
+		violated            bool
+	}{
+		{"the resolver waits after all nodes were down", 70, 95, true, false},
+		{"it fails for longer than they were down", 30, 95, true, true},
+		{"it fails although a node always answered", 10, 35, true, true},
+		{"the shop fails after all nodes were down", 70, 95, false, true},
+	} {
+		var r Record
+		for second := range 100 {
+			at := secondOfNight(second)
+			order, view := Order{ID: second, Began: at, Ended: at}, View{Asked: at, At: at, Answer: remote}
+			view.Summary.Verdict.Up = true
+			if second >= 10 && second < tt.orders {
+				order.Error, order.Unresolved = "no answer", tt.unresolved
+			}
+			r.Orders, r.Morning.Rows = append(r.Orders, order), append(r.Morning.Rows, order.ID)
+			if second < 10 || second >= tt.nodeReturns {
+				r.Views = append(r.Views, view)
+			}
+		}
+		r.Morning.Files = r.Morning.Rows
+		violations := r.Violations()
+		if slices.ContainsFunc(violations, func(v Violation) bool { return v.Rule == UpInOutage }) != tt.violated {
+			t.Errorf("%s: found %v, expected a violation: %t", tt.name, violations, tt.violated)
+		}
+	}
+}
