@@ -165,6 +165,7 @@ func (n *night) morning() *judge.Record {
 	if !n.faults.none() {
 		n.must(n.change(judge.Step{Text: "repair everything"}, n.faults.repairAll))
 	}
+	n.operator.morning = true
 	n.awaitRest()
 	rested := time.Now()
 	n.endHealthy(rested)

@@ -36,6 +36,8 @@ type operator struct {
 	*witness
 	phone phone
 	shown map[suggestion]time.Time // the time at which each current suggestion appeared; zero after its use
+	// morning is set after the script, which may have a failback of its own.
+	morning bool
 }
 
 // suggestion is the command of a problem.
@@ -52,7 +54,7 @@ func (o *operator) act() (changed bool) {
 	before := o.shown
 	o.shown = map[suggestion]time.Time{}
 	var due *suggestion
-	for _, p := range v.Summary.Problems {
+	for _, p := range o.tasks(v.Summary) {
 		s := suggestion{p.Cause, string(p.Node), p.Command}
 		if advice := advisedRepair.FindStringSubmatch(p.Headline()); advice != nil {
 			s.command = advice[1]
@@ -84,6 +86,16 @@ func (o *operator) act() (changed bool) {
 	}
 	o.follow(node, due.command, longestChain)
 	return !readOnly.MatchString(due.command)
+}
+
+// tasks returns the problems. In the morning, it adds a failback that only the first line of the status suggests:
+// with restores, the shop has one production site, so it has no redundancy to lose.
+func (o *operator) tasks(s summary.Summary) []summary.Problem {
+	if !o.morning || s.Verdict.Cause != "" || !strings.HasPrefix(s.Verdict.Command, "pharos failback ") {
+		return s.Problems
+	}
+	failback := summary.Problem{Code: policy.AlarmNoRedundancy, Cause: "failback", Command: s.Verdict.Command}
+	return append(slices.Clone(s.Problems), failback)
 }
 
 // advisedRepair matches the statement that a failed dump asks for. A loss of power can crash a
