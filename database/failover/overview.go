@@ -17,6 +17,8 @@ const (
 	obstacleDelay = 5 * time.Second
 	// recoveryTime is enough for a promotion, and for the health checks of services to notice it.
 	recoveryTime = 15 * time.Second
+	// maxSyncAge is enough for a check of the pair, and for the report of its voter.
+	maxSyncAge   = 5 * time.Second
 	shownReports = 10
 )
 
@@ -137,8 +139,11 @@ func (o Overview) Complement(d *policy.DatabaseStatus) {
 // Possible reports whether the replica would be promoted if the primary failed now.
 func (o Overview) Possible() bool { return len(o.Obstacles) == 0 && o.Primary != "" && o.Down.IsZero() }
 
-// Lossless reports whether the replica at a site has each acknowledged commit, whatever its lag.
-func (o Overview) Lossless(site policy.SiteID) bool {
+// Lossless reports whether the replica at a site has each acknowledged commit at the time now, whatever its lag.
+func (o Overview) Lossless(site policy.SiteID, now time.Time) bool {
+	if now.Sub(o.InSync) > maxSyncAge { // a node that was frozen still has its state from before, without an obstacle
+		return false
+	}
 	aboutData := func(b Obstacle) bool { return b.Reason != FewVoters && b.Reason != TooOften }
 	primaryUp := o.Primary != "" && o.Down.IsZero()
 	return primaryUp && site == o.other(o.Primary) && !slices.ContainsFunc(o.Obstacles, aboutData)

@@ -38,7 +38,9 @@ var alterations = []struct {
 	})},
 	{"dwdm-cut-mariadb", "the replica at city-b has no lag", judge.LossLag, eachView(func(v *judge.View) { v.Databases[0].Members[1].Applied = new(time.Duration(0)) })},
 
-	{"dwdm-cut-mariadb", "the replica at city-b would lose nothing", judge.LossLag, eachView(func(v *judge.View) { v.Failovers[0].Obstacles = nil })},
+	{"dwdm-cut-mariadb", "the replica at city-b would lose nothing", judge.LossLag, eachView(func(v *judge.View) {
+		v.Failovers[0].Obstacles, v.Failovers[0].InSync = nil, v.Summary.Now
+	})},
 
 	{"both-cities-lost", "the name of the database was called up", judge.AdviceEffect, advised("The plan also moves services that are up: shop-db.")},
 	{"both-cities-lost", "the target was called unhealthy", judge.AdviceEffect, advised("No endpoint in far is healthy for shop-db.")},

@@ -154,7 +154,10 @@ func (s *state) replicas(d lag.Status) []dataCopy {
 			source: cmp.Or(primary, "no primary known"), text: "replica" + words.Prefix(" · ", string(m.Mode)),
 			err: cmp.Or(words.Clauses(": ", m.Stopped, m.StoppedError), m.Error),
 		}
-		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, func(o failover.Overview) bool { return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site)) }) {
+		lossless := func(o failover.Overview) bool {
+			return o.Database == d.Database && o.Lossless(policy.SiteID(m.Site), s.now())
+		}
+		if !s.gone(primary) && slices.ContainsFunc(s.Failovers, lossless) {
 			c.rpo, c.format = new(time.Duration(0)), lagOrNone
 			if d.CrashUnsafe != "" {
 				c.note = "Data loss: none" + policy.UnlessCrashed(d.CrashUnsafe) + "."

@@ -33,8 +33,11 @@ func TestVerdictStatesTheDataLoss(t *testing.T) {
 	}{
 		"healthy": {func(*fixed) {}, "1.0s of shopdb at city-b, 30s of photos at nas-b"},
 		"pair in sync": {func(b *fixed) {
-			b.status.Failovers = []failover.Overview{{Database: "shopdb", Primary: "city-a", Pair: []policy.SiteID{"city-a", "city-b"}}}
+			b.status.Failovers = []failover.Overview{{Database: "shopdb", Primary: "city-a", Pair: []policy.SiteID{"city-a", "city-b"}, InSync: noon}}
 		}, "none of shopdb at city-b, 30s of photos at nas-b"},
+		"pair in sync before this node was frozen": {func(b *fixed) {
+			b.status.Failovers = []failover.Overview{{Database: "shopdb", Primary: "city-a", Pair: []policy.SiteID{"city-a", "city-b"}, InSync: noon.Add(-17 * time.Second)}}
+		}, "1.0s of shopdb at city-b, 30s of photos at nas-b"},
 		"source lost":  {func(b *fixed) { b.status.Summary.Sites[0].State = summary.Unreachable }, "changes of shopdb after 11:59:58 UTC, changes of photos after 11:59:30 UTC"},
 		"target lost":  {func(b *fixed) { b.status.Summary.Sites[1].State = summary.SiteLost }, "shopdb has no copy at a site in service, photos has no copy at a site in service"},
 		"never copied": {func(b *fixed) { b.datasets[0].CompleteTo = time.Time{} }, "1.0s of shopdb at city-b, unknown for photos"},

@@ -75,7 +75,7 @@ func (v *verdict) judgeLag(w View, m lag.Member) {
 		}
 	}
 	// The dashboard then says that a failover would lose none of the database.
-	lossless := slices.ContainsFunc(w.Failovers, func(o failover.Overview) bool { return o.Lossless(policy.SiteID(m.Site)) })
+	lossless := slices.ContainsFunc(w.Failovers, func(o failover.Overview) bool { return o.Lossless(policy.SiteID(m.Site), w.Summary.Now) })
 	if lossless && !v.disturbed(Period{w.Asked.Add(-detection), w.At.Add(2 * applyTime)}) {
 		check("would lose nothing in a failover", w.Asked, w.At.Add(applyTime))
 	}
