@@ -40,6 +40,7 @@ type Condition struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Failed is the time of the first failed check after which the services had no healthy endpoint
 	// at the source. At Detected, they counted as failed. Both are zero if they are healthy there.
+	// Only Failed is zero if the node has not seen their failure begin.
 	Failed   time.Time `json:"failed,omitzero"`
 	Detected time.Time `json:"detected,omitzero"`
 	// Question must be confirmed before the condition can be met; nil if there is none.

@@ -96,8 +96,11 @@ func (r *Runner) DryRun(ctx context.Context, q Request) (Forecast, error) {
 		f.Preview, _ = r.cluster.Failover(ctx, redirection) // the first step lists the error as an obstacle
 	}
 	if !run.Planned() {
-		f.Failed, _ = failedSince(status, plan.Services, run.From)
-		f.addWriteFailures(r.cluster.Lag(), run.Databases)
+		var detected time.Time
+		f.Failed, detected = outageSince(status, plan.Services, run.From)
+		if detected.IsZero() || !f.Failed.IsZero() { // otherwise this node has not seen the outage begin
+			f.addWriteFailures(r.cluster.Lag(), run.Databases)
+		}
 	} else if len(x.work(StepFence).actions) > 0 {
 		f.expectOutage(all, plan)
 	}

@@ -305,7 +305,7 @@ func (m *Machine) keepFindings(c Condition) {
 	if m.Step == StepRedirect {
 		m.Elsewhere, m.Diverted = c.Elsewhere, c.Diverted
 	}
-	if m.Outage.Failed.IsZero() {
+	if !m.Outage.found() {
 		m.Outage.Failed, m.Outage.Detected = c.Failed, c.Detected
 	}
 }

@@ -191,7 +191,7 @@ type StepRecord struct {
 // Outage has the figures of the report.
 type Outage struct {
 	// Failed is the time of the first failed check of the service in an unplanned run, and Detected the time at which the
-	// service counted as failed.
+	// service counted as failed. Only Failed is zero if the node of the run has not seen the failure begin.
 	Failed   time.Time     `json:"failed,omitzero"`
 	Detected time.Time     `json:"detected,omitzero"`
 	TTL      time.Duration `json:"ttl_ns"`            // of the answers during the run
@@ -200,6 +200,9 @@ type Outage struct {
 	// Waits reports that the new primary of a pair acknowledges no commit until the other member is its replica.
 	Waits bool `json:"waits,omitempty"`
 }
+
+// found reports whether the run has found its services failed at the source.
+func (o Outage) found() bool { return !o.Failed.IsZero() || !o.Detected.IsZero() }
 
 // Command changes a run.
 type Command struct {
@@ -378,6 +381,10 @@ func (r *Run) Duration() time.Duration {
 	}
 	return r.Moved.Sub(from) + r.Outage.TTL
 }
+
+// Interrupts reports whether an unplanned run has replaced the data of services that had not failed. No check
+// notices ransomware or a dropped table, so its outage counts from the fence.
+func (r *Run) Interrupts() bool { return !r.Planned() && !r.Outage.found() && len(r.Restores) > 0 }
 
 // Messages returns the parts of Problem, nil if there is none.
 func (r *Run) Messages() []words.Message {

@@ -18,10 +18,25 @@ func TestOutage(t *testing.T) {
 		{Sites: []policy.SiteID{"remote"}, Targets: []policy.TargetStatus{{Own: policy.Up}}},
 	}}}}
 	r := Run{Kind: Failover, Started: failed.Add(5 * time.Minute), Moved: failed.Add(12 * time.Minute), Outage: Outage{TTL: 2 * time.Second}}
-	r.Outage.Failed, r.Outage.Detected = failedSince(status, []policy.ServiceID{"shop"}, []policy.SiteID{"city-a", "city-b"})
+	r.Outage.Failed, r.Outage.Detected = outageSince(status, []policy.ServiceID{"shop"}, []policy.SiteID{"city-a", "city-b"})
 	r.Confirmed = []Confirmation{{At: failed.Add(10 * time.Minute)}}
 	if got, want := r.Duration().String()+r.OutageParts(), "12m2s: 6s to detect, 9m54s to decide, 2m0s to execute, 2s of DNS TTL"; got != want {
 		t.Errorf("found %q, expected %q", got, want)
+	}
+}
+
+// The node of the run started during the outage, and its first check failed.
+func TestOutageThatBeganBeforeTheNode(t *testing.T) {
+	started := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	status := policy.Status{Services: []policy.ServiceStatus{{Service: "shop", Endpoints: []policy.EndpointStatus{{
+		Sites: []policy.SiteID{"city-a"}, Targets: []policy.TargetStatus{{Own: policy.Down, OwnSince: started}},
+	}}}}}
+	services, sites := []policy.ServiceID{"shop"}, []policy.SiteID{"city-a"}
+	if first, detected := outageSince(status, services, sites); !first.IsZero() || !detected.Equal(started) {
+		t.Errorf("found an outage since %v, detected at %v; expected an unknown start, detected at %v", first, detected, started)
+	}
+	if first, _ := failedSince(status, services, sites); !first.Equal(started) {
+		t.Errorf("found that the service fails since %v, expected %v", first, started)
 	}
 }
 

@@ -73,8 +73,28 @@ func failedSince(status policy.Status, services []policy.ServiceID, sites []poli
 	return failedOver(policy.IPv4, status, services, sites) // the loss of IPv6 alone is no outage
 }
 
+// outageSince is failedSince for a report. If this node has not seen the failure begin, first is zero:
+// an outage that counted from the start of the node would be too short.
+func outageSince(status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
+	if t := decisiveFailure(policy.IPv4, status, services, sites); t.FailingSince.IsZero() {
+		return time.Time{}, t.OwnSince
+	}
+	return failedSince(status, services, sites)
+}
+
 // failedOver is failedSince for one of the families of endpoints that have both.
 func failedOver(f policy.Family, status policy.Status, services []policy.ServiceID, sites []policy.SiteID) (first, detected time.Time) {
+	t := decisiveFailure(f, status, services, sites)
+	if t.FailingSince.IsZero() { // this node has started again
+		return t.OwnSince, t.OwnSince
+	}
+	return t.FailingSince, t.OwnSince
+}
+
+// decisiveFailure returns the check with which the first of the services lost its last healthy endpoint at the sites.
+// It is zero if one of them has a healthy endpoint there.
+func decisiveFailure(f policy.Family, status policy.Status, services []policy.ServiceID, sites []policy.SiteID) policy.TargetStatus {
+	var decisive policy.TargetStatus
 	for _, id := range services {
 		var last policy.TargetStatus // of the endpoint that failed last
 		for _, e := range service(status, id).Endpoints {
@@ -83,20 +103,17 @@ func failedOver(f policy.Family, status policy.Status, services []policy.Service
 			}
 			i := slices.IndexFunc(e.Targets, func(t policy.TargetStatus) bool { return t.Own == policy.Down && t.Family.Includes(f) })
 			if i < 0 {
-				return time.Time{}, time.Time{}
+				return policy.TargetStatus{}
 			}
 			if t := e.Targets[i]; t.OwnSince.After(last.OwnSince) {
 				last = t
 			}
 		}
-		if detected.IsZero() || last.OwnSince.Before(detected) {
-			first, detected = last.FailingSince, last.OwnSince
+		if decisive.OwnSince.IsZero() || last.OwnSince.Before(decisive.OwnSince) {
+			decisive = last
 		}
 	}
-	if first.IsZero() || first.After(detected) { // this node has started again
-		first = detected
-	}
-	return first, detected
+	return decisive
 }
 
 // unreachableSites returns the sites that a failover without quorum must declare lost.

@@ -71,7 +71,7 @@ func (s checkStep) check(ctx context.Context) Condition {
 	if found.delay != "" {
 		return Condition{Text: found.delay, Warnings: found.warnings}
 	}
-	failed, detected := failedSince(status, s.plan.Services, s.run.From)
+	failed, detected := outageSince(status, s.plan.Services, s.run.From)
 	text := strings.Join(append([]string{"no obstacles" + compared.evidence}, found.warnings...), ". Warning: ")
 	return Condition{Met: true, Text: text, Warnings: found.warnings, Failed: failed, Detected: detected, restores: found.restores, expected: found.expected}
 }

@@ -74,7 +74,7 @@ func (s redirectStep) readBack(ctx context.Context, status policy.Status) Condit
 	}
 	answered := s.agreement(status, len(status.Members)-len(unreachable)-len(waiting)-len(exposed)-len(behind))
 	c := join(answered, ": ", append(s.checkEach(ctx), unmet(late, "", "")))
-	c.Failed, c.Detected = failedSince(status, s.plan.Services, s.run.From)
+	c.Failed, c.Detected = outageSince(status, s.plan.Services, s.run.From)
 	if c.Met {
 		c.Elsewhere = s.elsewhere(status)
 		overridden := words.Each(checkStep(s).overridden(status), words.Obstacle.String)

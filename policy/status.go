@@ -95,6 +95,7 @@ type TargetStatus struct {
 	// Local is the vote of this node's site if this node does not check the target.
 	Local HealthState `json:"local,omitempty"`
 	// FailingSince is the time of the first failed check on this node after its last success; zero if that is the last result.
+	// It is zero too if the target has failed since this node began to check it, as after a restart.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	// Family is set if the target counts for only one of the two families of its endpoint.
 	Family Family `json:"family,omitzero"`

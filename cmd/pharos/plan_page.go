@@ -132,7 +132,7 @@ func (p *page) movedText(run plan.Run) {
 		text = movedInPair(run)
 	case d > 0:
 		text = newSites(run) + ". Outage: " + plan.OutageText(d) + run.OutageParts() + plan.GoalText("RTO", d, run.Outage.Goal) + "."
-	case !run.Planned() && len(run.Restores) > 0 && !run.Blocked.IsZero(): // no check notices ransomware or a dropped table
+	case run.Interrupts() && !run.Blocked.IsZero():
 		d = run.Moved.Sub(run.Blocked) + run.Outage.TTL
 		text = newSites(run) + ". Outage since the fence: " + plan.OutageText(d) + plan.GoalText("RTO", d, run.Outage.Goal) + "."
 	case run.Dataset != "":

@@ -67,4 +67,7 @@ func TestMovedTextAfterFailover(t *testing.T) {
 	run.Services, run.RealLosses, run.Restores, run.Outage.Goal = run.Services[1:], nil, make([]plan.Restore, 1), time.Hour
 	run.Blocked, run.Moved, run.Elsewhere = time.Unix(0, 0), time.Unix(3*3600, 0), nil
 	wantPage(t, "pay: now at city-b. Outage since the fence: 3h (RTO goal 1h: missed).\n", func(p *page) { p.movedText(run) })
+
+	run.Outage.Detected = run.Blocked.Add(-time.Minute) // by a node that had just started
+	wantPage(t, "pay: now at city-b. The start of the outage is unknown.\n", func(p *page) { p.movedText(run) })
 }

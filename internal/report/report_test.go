@@ -184,6 +184,8 @@ func examples() []example {
 			r.State, r.Problem, r.Moved, r.Steps = plan.RolledBack, "aborted by bob", time.Time{}, r.Steps[:2]
 			r.Sequence, r.DataLoss = []plan.Step{plan.StepCheck, plan.StepFence, plan.StepPromote}, true
 		}), "has not moved the clients", "|not known|", "|promote|not begun|", "aborted by bob", "--break-glass data-loss"),
+		ofRun("restore by a node that started in the outage", changed(repair(), func(r *plan.Run) { r.Outage.Detected = r.Started }),
+			"|Outage (RTO)|1h|its start is not known"),
 		ofRun("restore", repair(),
 			"|Restore to|2026-12-17 02:12:00 UTC|", "|Datasets|photos, uploads, orders|", "|Blocked writes|none|2s|",
 			"|Outage (RTO)|1h|3h0m2s from the fence (no failure was detected before)", "TTL of 2s|missed|",
@@ -203,7 +205,8 @@ func examples() []example {
 // repair returns a run that restores an earlier state of services whose checks pass.
 func repair() plan.Run {
 	r := failover()
-	r.At, r.Outage.Failed, r.Outage.Goal, r.Moved, r.RealLosses = at(-3600), time.Time{}, time.Hour, at(330+3*3600), nil
+	r.At, r.Outage.Goal, r.Moved, r.RealLosses = at(-3600), time.Hour, at(330+3*3600), nil
+	r.Outage.Failed, r.Outage.Detected = time.Time{}, time.Time{}
 	uploads, orders := choice("uploads", at(-7200), at(-7200)), choice("orders", at(-7200), r.At)
 	uploads.Prepared.LastCommit = uploads.Point
 	orders.Database, orders.Warning, orders.Installed, orders.Former = "orders", "a gap", true, "/db.before"

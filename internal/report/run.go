@@ -128,7 +128,7 @@ func (r run) results() Section {
 	if !r.promoted() {
 		return s
 	}
-	if d := r.BlockedFor(); d > 0 && (r.Planned() || r.interrupts()) {
+	if d := r.BlockedFor(); d > 0 && (r.Planned() || r.Interrupts()) {
 		s.add(result("Blocked writes", 0, 0, duration(d))...)
 	}
 	if r.Planned() {
@@ -142,11 +142,6 @@ func (r run) results() Section {
 		s.add(result("Real data loss of "+l.Object, 0, 0, l.String())...)
 	}
 	return s
-}
-
-// interrupts reports whether an unplanned run has replaced the data of services that had not failed.
-func (r run) interrupts() bool {
-	return !r.Planned() && r.Outage.Failed.IsZero() && len(r.Restores) > 0
 }
 
 func (r run) outageResult() []Cell {
@@ -166,7 +161,7 @@ func (r run) outage() (time.Duration, string) {
 	from, cause := r.Outage.Failed, "the first failed check"
 	if r.Planned() {
 		from, cause = r.Blocked, "the fence"
-	} else if r.interrupts() {
+	} else if r.Interrupts() {
 		from, cause = cmp.Or(r.Blocked, r.step(plan.StepFence).Started), "the fence (no failure was detected before)"
 	}
 	switch {

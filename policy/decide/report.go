@@ -90,7 +90,7 @@ func (s *State) targetStatus(i int) policy.TargetStatus {
 	t := &s.targets[i]
 	st := policy.TargetStatus{
 		Target: s.ix.targets[i].ID, Label: s.ix.targets[i].Label, Health: s.targetHealth[i].state, Detail: s.targetDetail(i),
-		Since: s.targetHealth[i].since, Probed: s.probed[i], Own: t.state, OwnSince: t.since, FailingSince: t.failingSince, LastResult: t.lastResult, Latency: t.latency, Reason: t.reason,
+		Since: s.targetHealth[i].since, Probed: s.probed[i], Own: t.state, OwnSince: t.since, FailingSince: t.firstFailure(), LastResult: t.lastResult, Latency: t.latency, Reason: t.reason,
 	}
 	if !st.Probed {
 		st.Reason = s.peerReason(i)

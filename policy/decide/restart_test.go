@@ -79,6 +79,41 @@ fail w
 	}
 }
 
+// Reports count an outage from FailingSince, so a node must not state its own start there.
+func TestFirstFailureAfterRestart(t *testing.T) {
+	for _, c := range []struct {
+		name, script string
+		known        bool
+	}{
+		{"without a restart", "fail a", true},
+		{"fails after the restart", "restart edge-r\n+5s\nfail a", true},
+		{"was down before the restart", "fail a\n+10s\nrestart edge-r", false},
+		{"fails while the node is off", "kill edge-r\nfail a\n+1m\nrestart edge-r", false},
+		{"fails just before the restart", "fail a\n+1s\nkill edge-r\n+1m\nrestart edge-r", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newTale(t)
+			s.run(strings.TrimSpace(`
+site city-a city
+site city-b city
+site remote far standby
+node edge-a city-a
+node edge-b city-b
+node edge-r remote
+service shop failover
+endpoint city-a 203.0.113.10 check=a
+endpoint remote 198.51.100.10 check=r
+start
++5s`))
+			s.run(c.script + "\n+10s")
+			a := s.m.nodes["edge-r"].s.Status(s.m.now).Services[0].Endpoints[0].Targets[0]
+			if a.Own != policy.Down || a.FailingSince.IsZero() == c.known {
+				t.Errorf("found %s, failing since %v; expected down, and a known time: %t", a.Own, a.FailingSince, c.known)
+			}
+		})
+	}
+}
+
 // A node has lost the time at which it last served, and its clock is not confirmed yet.
 func TestExpiryWithoutTheLastTrustedTime(t *testing.T) {
 	drain := func(key string, given, expires time.Duration) policy.Entry {

@@ -26,6 +26,7 @@ type target struct {
 	successes    int       // successes in a row while it is not up
 	timeouts     int       // timeouts in a row without a later result; 0 while it is down
 	checked      bool      // there is a result since the start of the node
+	succeeded    bool      // one of these results is a success
 	failingSince time.Time // first failure after the last success; zero if the last result is a success
 	lastOutcome  policy.Outcome
 	since        time.Time // last change of state
@@ -122,6 +123,7 @@ func (t *target) countResult(o policy.Observation, cfg policy.Target, fall int, 
 	t.lastResult, t.latency, t.reason = o.At, o.Latency, o.Reason
 	if o.Outcome == policy.Success {
 		t.fails, t.refusals, t.timeouts, t.failingSince = 0, 0, 0, time.Time{}
+		t.succeeded = true
 		if t.state == policy.Up {
 			return
 		}
@@ -156,6 +158,14 @@ func (t *target) countResult(o policy.Observation, cfg policy.Target, fall int, 
 		t.setState(policy.Down, anyResult, o.At)
 		t.fails, t.refusals, t.timeouts = 0, 0, 0
 	}
+}
+
+// firstFailure returns failingSince, or zero if the target may have failed long before this node began to check it.
+func (t *target) firstFailure() time.Time {
+	if !t.succeeded {
+		return time.Time{}
+	}
+	return t.failingSince
 }
 
 func (t *target) setState(s policy.HealthState, how recovery, at time.Time) {
