@@ -122,11 +122,16 @@ func (r *Run) blocksWrites(now time.Time) bool {
 	return s != nil && !restoring && min(now.Sub(s.Started), now.Sub(r.Blocked)) > lockExpiry
 }
 
+// strandsTooLong reports whether clients have stayed at the source for too long after the promotion.
+func (r *Run) strandsTooLong(status policy.Status) bool {
+	return slices.ContainsFunc(status.Services, r.strands) && status.Now.Sub(r.record(StepPromote).Ended) >= blockedAlarmDelay
+}
+
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
 func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmStatus {
 	a := policy.AlarmStatus{Severity: policy.Warning, Cause: "plan/run/" + r.ID, Shared: true, Since: r.Started, Command: "pharos plan status " + r.ID}
 	name := fmt.Sprintf("%s %s", r.Verb(), r.ID)
-	if r.Planned() && r.blocksWrites(status.Now) { // also for the alarms that name a cause
+	if r.Planned() && r.blocksWrites(status.Now) || r.strandsTooLong(status) { // also for the alarms that name a cause
 		a.Severity = policy.Critical
 	}
 	switch {
@@ -152,7 +157,7 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Code, a.Title = policy.AlarmRunStuck, name+" can't be rolled back"
 		a.Reason, a.Error = "a step can't be undone", r.record(r.Step).Evidence
 		a.Remedy = "repair the cause, or complete the move: " + r.withoutSource()
-	case r.blocksWrites(status.Now):
+	case r.blocksWrites(status.Now), r.strandsTooLong(status):
 		a.Code, a.Fault = policy.AlarmRunBlocksWrites, r.fault(fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step))
 		a.Detail = r.optionsText()
 	}

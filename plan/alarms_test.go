@@ -129,6 +129,41 @@ func TestBlockedWritesAreCritical(t *testing.T) {
 	}
 }
 
+// The database is at remote, but the step verify waits there. The health checks of the source do not need the database.
+func TestClientsStayAtTheFencedSource(t *testing.T) {
+	now := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
+	for name, tt := range map[string]struct {
+		change         func(*Run, *policy.ServiceStatus)
+		blocked, alarm bool
+	}{
+		"a switchover":       {func(*Run, *policy.ServiceStatus) {}, true, true},
+		"a failover":         {func(r *Run, _ *policy.ServiceStatus) { r.Kind = Failover }, true, true},
+		"paused":             {func(r *Run, _ *policy.ServiceStatus) { r.State = Paused }, true, true},
+		"redirect waits":     {func(r *Run, _ *policy.ServiceStatus) { r.Step = StepRedirect }, true, true},
+		"just promoted":      {func(r *Run, _ *policy.ServiceStatus) { r.Steps[0].Ended = now.Add(-9 * time.Second) }, true, false},
+		"an override":        {func(_ *Run, s *policy.ServiceStatus) { s.Names = answeredWith("shop", "remote").Names }, false, false},
+		"the source is down": {func(_ *Run, s *policy.ServiceStatus) { s.Endpoints[0].Health = policy.Down }, false, false},
+		"only files":         {func(r *Run, _ *policy.ServiceStatus) { r.Databases = nil }, false, false},
+		"another service":    {func(_ *Run, s *policy.ServiceStatus) { s.Service = "wiki" }, false, false},
+		"a restore in place": {func(r *Run, _ *policy.ServiceStatus) { r.Kind, r.From, r.To = Failover, allSites[:1], "city-a" }, false, false},
+	} {
+		r := Run{
+			ID: "p-1", Kind: Switchover, Services: []policy.ServiceID{"shop"}, Databases: []string{"orders"}, From: allSites[:2], To: "remote",
+			Sequence: moveSequence, State: Running, Step: StepVerify, Blocked: now.Add(-time.Minute),
+			Steps: []StepRecord{{Step: StepPromote, Result: "ok", Ended: now.Add(-blockedAlarmDelay)}},
+		}
+		status := policy.Status{Now: now, Services: []policy.ServiceStatus{answeredWith("shop", "city-a")}}
+		shop := &status.Services[0]
+		shop.Endpoints[0].Health, shop.Endpoints[1].Health = policy.Up, policy.Up
+		tt.change(&r, shop)
+		MarkBlocked(status.Services, []Run{r})
+		a := r.alarm(Config{}, status, records{})
+		if blocked, critical := shop.BlockedBy == r.ID, a.Code != "" && a.Severity == policy.Critical; blocked != tt.blocked || critical != tt.alarm {
+			t.Errorf("%s: found blocked writes: %t, and the alarm %+v; expected %t, and a critical one: %t", name, blocked, a, tt.blocked, tt.alarm)
+		}
+	}
+}
+
 func TestPromoted(t *testing.T) {
 	p := Plan{Name: "p", From: []policy.SiteID{"city-a", "city-b"}, To: "remote", Databases: []Database{{Name: "orders"}}}
 	p.From, p.Databases[0].Members = append(p.From, "city-c"), []Member{{Site: "city-c", RestoreOnly: true}}

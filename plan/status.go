@@ -134,19 +134,33 @@ func unreachable(status policy.Status, node policy.NodeID) bool {
 }
 
 // MarkBlocked sets BlockedBy of the services whose writes one of these open runs blocks: from the start
-// of its fence until its promotion has ended.
+// of a planned fence until the promotion has ended, and then for as long as any run strands their clients.
 func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 	for _, r := range open {
-		if !r.Planned() || !r.fenced() {
-			continue
-		}
 		for i, s := range services {
-			followsFencedPrimary := s.Follows != nil && !s.Follows.Replica && slices.Contains(r.Databases, s.Follows.Database)
-			if slices.Contains(r.Services, s.Service) || followsFencedPrimary {
+			followsPrimary := s.Follows != nil && !s.Follows.Replica && slices.Contains(r.Databases, s.Follows.Database)
+			moved := slices.Contains(r.Services, s.Service) || followsPrimary
+			if moved && r.Planned() && r.fenced() || r.strands(s) {
 				services[i].BlockedBy = r.ID
 			}
 		}
 	}
+}
+
+// strands reports whether the databases of a service are at the target already, while its clients are still sent to
+// the source. The health checks there can pass, although the databases stay fenced.
+func (r *Run) strands(s policy.ServiceStatus) bool {
+	awaitsRedirect := !r.Blocked.IsZero() && r.promoted() && r.Moved.IsZero()
+	if !awaitsRedirect || len(r.Databases) == 0 || !slices.Contains(r.Services, s.Service) {
+		return false
+	}
+	answered := answeredSites(s)
+	isSource := func(site policy.SiteID) bool {
+		return site != r.To && slices.Contains(r.From, site) && slices.Contains(answered, site)
+	}
+	return slices.ContainsFunc(s.Endpoints, func(e policy.EndpointStatus) bool {
+		return e.Health == policy.Up && slices.ContainsFunc(e.Sites, isSource) // otherwise the service is shown as down
+	})
 }
 
 // fenceAftermath is enough for the measurements and answers of all nodes to follow a promotion or a rollback.

@@ -184,7 +184,7 @@ type ServiceStatus struct {
 	Names     []NameStatus     `json:"names"`
 	Waiting   []WaitStatus     `json:"waiting,omitempty"` // endpoints that are up but not yet returned to service
 	Plan      Plan             `json:"plan,omitzero"`
-	BlockedBy string           `json:"blocked_by,omitempty"` // the planned run that blocks its writes now
+	BlockedBy string           `json:"blocked_by,omitempty"` // the run that blocks its writes now
 	Follows   *FollowStatus    `json:"follows,omitempty"`    // nil if it follows no database
 }
 

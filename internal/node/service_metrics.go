@@ -9,7 +9,7 @@ import (
 
 var (
 	descServiceUp  = desc("service_up", "1 if the service is up, 0 if it is down or its writes are blocked; absent if unknown.", "service")
-	descBlocked    = desc("service_writes_blocked", "1 while a planned run blocks the writes of the service; absent otherwise.", "service")
+	descBlocked    = desc("service_writes_blocked", "1 while a run blocks the writes of the service; absent otherwise.", "service")
 	descAnswered   = desc("service_answered_endpoints", "Endpoints of the site in the current answer.", "service", "site")
 	descSpare      = desc("service_spare_endpoints", "Healthy eligible endpoints that are not in the answer; absent if unknown.", "service")
 	descDrained    = desc("service_drained_endpoints", "Endpoints that an operator has drained.", "service")

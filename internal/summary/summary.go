@@ -214,7 +214,7 @@ type Service struct {
 	// Unchecked is the key of an override that no health check covers, or "".
 	Unchecked  string   `json:"unchecked,omitempty"`
 	Unlisted   []string `json:"unlisted,omitempty"`   // addresses in the answers that belong to no endpoint
-	BlockedBy  string   `json:"blocked_by,omitempty"` // the planned run that blocks its writes
+	BlockedBy  string   `json:"blocked_by,omitempty"` // the run that blocks its writes
 	Unmeasured []string `json:"unmeasured,omitempty"` // needed databases whose state is unknown
 
 	status     *policy.ServiceStatus

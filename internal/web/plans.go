@@ -88,7 +88,7 @@ func (s *state) runActions(g plan.GroupRun) (list []stepData) {
 // writes returns a sentence about the time in which a run blocks writes, and whether that time is now.
 func (s *state) writes(r plan.Run) (text string, blocked bool) {
 	switch {
-	case slices.ContainsFunc(s.Summary.Services, func(v summary.Service) bool { return v.BlockedBy == r.ID }) && r.BlockedFor() == 0 && !r.Reopened,
+	case slices.ContainsFunc(s.Summary.Services, func(v summary.Service) bool { return v.BlockedBy == r.ID }) && r.Moved.IsZero() && !r.Reopened,
 		slices.ContainsFunc(s.Summary.Databases, func(d policy.DatabaseStatus) bool { return d.Run == r.ID && d.Fenced }):
 		return fmt.Sprintf("Writes are blocked since %s, for %s.", words.Clock(r.Blocked, s.now()), s.since(r.Blocked)), true
 	case len(r.Databases) == 0:
