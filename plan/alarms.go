@@ -124,7 +124,11 @@ func (r *Run) blocksWrites(now time.Time) bool {
 
 // strandsTooLong reports whether clients have stayed at the source for too long after the promotion.
 func (r *Run) strandsTooLong(status policy.Status) bool {
-	return slices.ContainsFunc(status.Services, r.strands) && status.Now.Sub(r.record(StepPromote).Ended) >= blockedAlarmDelay
+	if !status.HasQuorum || !slices.ContainsFunc(status.Services, r.strands) { // without quorum, the health of the source is unknown
+		return false
+	}
+	raisedBefore := r.Planned() && r.BlockedFor() >= blockedAlarmDelay
+	return raisedBefore || status.Now.Sub(r.record(StepPromote).Ended) >= blockedAlarmDelay
 }
 
 // alarm returns the alarm about a run that has not ended. Its code is empty if there is none.
@@ -158,7 +162,7 @@ func (r *Run) alarm(cfg Config, status policy.Status, all records) policy.AlarmS
 		a.Reason, a.Error = "a step can't be undone", r.record(r.Step).Evidence
 		a.Remedy = "repair the cause, or complete the move: " + r.withoutSource()
 	case r.blocksWrites(status.Now), r.strandsTooLong(status):
-		a.Code, a.Fault = policy.AlarmRunBlocksWrites, r.fault(fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.Blocked), r.Step))
+		a.Code, a.Fault = policy.AlarmRunBlocksWrites, r.fault(fmt.Sprintf("%s blocks writes since %s, and is in step %s", name, timeOfDay(r.BlockedSince()), r.Step))
 		a.Detail = r.optionsText()
 	}
 	return a

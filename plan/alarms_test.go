@@ -138,9 +138,11 @@ func TestClientsStayAtTheFencedSource(t *testing.T) {
 	}{
 		"a switchover":       {func(*Run, *policy.ServiceStatus) {}, true, true},
 		"a failover":         {func(r *Run, _ *policy.ServiceStatus) { r.Kind = Failover }, true, true},
+		"a dead primary":     {func(r *Run, _ *policy.ServiceStatus) { r.Kind, r.Blocked = Failover, time.Time{} }, true, true},
 		"paused":             {func(r *Run, _ *policy.ServiceStatus) { r.State = Paused }, true, true},
 		"redirect waits":     {func(r *Run, _ *policy.ServiceStatus) { r.Step = StepRedirect }, true, true},
 		"just promoted":      {func(r *Run, _ *policy.ServiceStatus) { r.Steps[0].Ended = now.Add(-9 * time.Second) }, true, false},
+		"after a slow sync":  {func(r *Run, _ *policy.ServiceStatus) { r.Blocked, r.Steps[0].Ended = now.Add(-time.Minute), now }, true, true},
 		"an override":        {func(_ *Run, s *policy.ServiceStatus) { s.Names = answeredWith("shop", "remote").Names }, false, false},
 		"the source is down": {func(_ *Run, s *policy.ServiceStatus) { s.Endpoints[0].Health = policy.Down }, false, false},
 		"only files":         {func(r *Run, _ *policy.ServiceStatus) { r.Databases = nil }, false, false},
@@ -149,10 +151,10 @@ func TestClientsStayAtTheFencedSource(t *testing.T) {
 	} {
 		r := Run{
 			ID: "p-1", Kind: Switchover, Services: []policy.ServiceID{"shop"}, Databases: []string{"orders"}, From: allSites[:2], To: "remote",
-			Sequence: moveSequence, State: Running, Step: StepVerify, Blocked: now.Add(-time.Minute),
+			Sequence: moveSequence, State: Running, Step: StepVerify, Blocked: now.Add(-15 * time.Second),
 			Steps: []StepRecord{{Step: StepPromote, Result: "ok", Ended: now.Add(-blockedAlarmDelay)}},
 		}
-		status := policy.Status{Now: now, Services: []policy.ServiceStatus{answeredWith("shop", "city-a")}}
+		status := policy.Status{Now: now, HasQuorum: true, Services: []policy.ServiceStatus{answeredWith("shop", "city-a")}}
 		shop := &status.Services[0]
 		shop.Endpoints[0].Health, shop.Endpoints[1].Health = policy.Up, policy.Up
 		tt.change(&r, shop)

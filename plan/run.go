@@ -360,6 +360,9 @@ func (r *Run) Waiting(now time.Time) *StepRecord {
 	return s
 }
 
+// BlockedSince returns the start of the fence, or that of the promotion if a dead source needed no fence.
+func (r *Run) BlockedSince() time.Time { return cmp.Or(r.Blocked, r.Promoting) }
+
 // BlockedFor returns the time from the start of the fence until the target accepted writes, or 0.
 func (r *Run) BlockedFor() time.Duration {
 	if r.Blocked.IsZero() || !r.promoted() {

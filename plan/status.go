@@ -148,9 +148,9 @@ func MarkBlocked(services []policy.ServiceStatus, open []Run) {
 }
 
 // strands reports whether the databases of a service are at the target already, while its clients are still sent to
-// the source. The health checks there can pass, although the databases stay fenced.
+// the source. The health checks there can pass, although the databases there are fenced or dead.
 func (r *Run) strands(s policy.ServiceStatus) bool {
-	awaitsRedirect := !r.Blocked.IsZero() && r.promoted() && r.Moved.IsZero()
+	awaitsRedirect := r.promoted() && r.Moved.IsZero()
 	if !awaitsRedirect || len(r.Databases) == 0 || !slices.Contains(r.Services, s.Service) {
 		return false
 	}

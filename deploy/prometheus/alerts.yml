@@ -159,7 +159,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "No database accepts writes until run {{ $labels.run }} continues."
+          summary: "Clients can't write until run {{ $labels.run }} continues."
           command: "pharos plan status {{ $labels.run }}"
           runbook_url: https://github.com/scloudstack/pharos/blob/main/docs/runbooks/paused-run.md
 

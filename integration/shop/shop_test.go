@@ -53,16 +53,17 @@ const usualNight = 2 * time.Minute
 // onlyEngine has the nights whose subject is not the database, or only one engine, each with the one engine that plays it.
 // Other nights play their failovers, switchovers and restores with both engines.
 var onlyEngine = map[string]string{
-	"cloud-by-name":       "postgresql",
-	"dataset-behind":      "mariadb",
-	"dead-balancer":       "mariadb",
-	"forged-record":       "postgresql",
-	"group":               "mariadb",
-	"public-domain":       "postgresql",
-	"public-domain-lost":  "mariadb",
-	"rebuild-source-lost": "postgresql", // MariaDB needs no rebuild after a crash
-	"refused-switchover":  "postgresql",
-	"two-operators":       "mariadb",
+	"cloud-by-name":          "postgresql",
+	"dataset-behind":         "mariadb",
+	"dead-balancer":          "mariadb",
+	"forged-record":          "postgresql",
+	"group":                  "mariadb",
+	"public-domain":          "postgresql",
+	"public-domain-lost":     "mariadb",
+	"rebuild-source-lost":    "postgresql", // MariaDB needs no rebuild after a crash
+	"refused-switchover":     "postgresql",
+	"target-balancer-frozen": "postgresql",
+	"two-operators":          "mariadb",
 }
 
 // TestFixedNights plays each script in the folder nights with each engine. A night needs half a core, and more

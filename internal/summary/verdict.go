@@ -109,7 +109,7 @@ func (v *view) uncheckedOverride(list []Service, unknown []string) Verdict {
 	return out
 }
 
-// blockedWrites returns the verdict while a planned run blocks the writes of services. That is no
+// blockedWrites returns the verdict while a run blocks the writes of services. That is no
 // problem, so nobody is notified; the run raises an alarm if it lasts.
 func (v *view) blockedWrites() (_ Verdict, found bool) {
 	var run string

@@ -90,7 +90,7 @@ func (s *state) writes(r plan.Run) (text string, blocked bool) {
 	switch {
 	case slices.ContainsFunc(s.Summary.Services, func(v summary.Service) bool { return v.BlockedBy == r.ID }) && r.Moved.IsZero() && !r.Reopened,
 		slices.ContainsFunc(s.Summary.Databases, func(d policy.DatabaseStatus) bool { return d.Run == r.ID && d.Fenced }):
-		return fmt.Sprintf("Writes are blocked since %s, for %s.", words.Clock(r.Blocked, s.now()), s.since(r.Blocked)), true
+		return fmt.Sprintf("Writes are blocked since %s, for %s.", words.Clock(r.BlockedSince(), s.now()), s.since(r.BlockedSince())), true
 	case len(r.Databases) == 0:
 	case r.BlockedFor() > 0 && r.Planned():
 		text = fmt.Sprintf("Writes were blocked for %s.", words.Lag(r.BlockedFor()))

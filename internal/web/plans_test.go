@@ -61,6 +61,10 @@ func TestRunSaysWhenWritesAreBlocked(t *testing.T) {
 	wantInElement(t, b, "runs", "Writes are blocked since 11:59:48 UTC, for 12s.")
 	b.plans.Runs[0].Steps, b.status.Summary.Databases = []plan.StepRecord{{Step: plan.StepPromote, Result: "ok", Ended: noon.Add(-9 * time.Second)}}, nil
 	wantInElement(t, b, "runs", "Writes were blocked for 3.0s.")
+	services := b.status.Summary.Services
+	b.status.Summary.Services = []summary.Service{{Service: "shop", BlockedBy: "to-b-1"}} // its clients are still at the source
+	wantInElement(t, b, "runs", "Writes are blocked since 11:59:48 UTC, for 12s.")
+	b.status.Summary.Services = services
 
 	for _, step := range []plan.Step{plan.StepCheck, plan.StepProtect} { // a lost source accepts no writes anyway
 		failover := switchover(plan.Running, step)
