@@ -243,3 +243,57 @@ func TestAcceptedVoidOrderIsDiscarded(t *testing.T) {
 	c.start(t, "b1")
 	c["b1"].wantAnswer(addrB)
 }
+
+// TestReadmissionWithoutAPeer loses the only site with current entries before the readmission. The others
+// then have the only records of its failover, and a run must find them.
+func TestReadmissionWithoutAPeer(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := newTestCluster(t)
+	stored := func(name string, kind policy.Kind) int {
+		entries, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) []policy.Entry { return l.stored(kind) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(entries)
+	}
+	want := func(when, name string, kind policy.Kind, count int) {
+		t.Helper()
+		if found := stored(name, kind); found != count {
+			t.Errorf("%s: %s has %d entries of the kind %s, expected %d", when, name, found, kind, count)
+		}
+	}
+	c.start(t, "a1", "b1", "r1")
+	c.all(t, addrA, "a1", "b1", "r1")
+	c.give(t, "a1", policy.Order{Kind: policy.KindDrain, Key: "site/city-b"})
+	c.stop(t, "a1", "b1")
+	c.give(t, "r1", loss("city-a", "city-b"))
+	c.give(t, "r1", failoverToRemote)
+	c.start(t, "a1", "b1")
+	c.all(t, addrR, "a1", "b1")
+	c.awaitLoss(t, "city-a", "a1", "b1")
+	c.stop(t, "r1")
+	override := policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "remote"}, BreakGlass: policy.BuiltinRules()}
+	c.give(t, "a1", override) // it is void
+
+	c.give(t, "a1", readmission("city-a", "city-b"))
+	for _, name := range []string{"a1", "b1"} {
+		testkit.Until(t, name+" has the readmission", func() bool {
+			copying, err := c[name].node.loop.query(t.Context(), func(l *loop, _ time.Time) bool { return l.refill != nil })
+			return copying && err == nil
+		})
+		want("after the readmission", name, policy.KindDrain, 1)
+		want("after the readmission", name, policy.KindActiveMetro, 1)
+		want("after the readmission", name, policy.KindOverride, 0)
+	}
+
+	c.stop(t, "b1")
+	c.give(t, "a1", policy.Order{Kind: policy.KindDrain, Key: "site/remote", BreakGlass: policy.BuiltinRules()}) // it counts
+	c.stop(t, "a1")
+	c.start(t, "a1")
+	want("after a restart", "a1", policy.KindDrain, 2)
+	want("after a restart", "a1", policy.KindActiveMetro, 1)
+	want("after a restart", "a1", policy.KindOverride, 0)
+}
