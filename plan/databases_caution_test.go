@@ -160,3 +160,21 @@ func TestAbsentMemberWithoutARole(t *testing.T) {
 	})
 	w.expect(t, f.Steps[0].Now.Warnings, "the last role of orders at city-b is unknown. Confirm only if it was a replica")
 }
+
+// TestLossOfAPrimaryThatNoRecordNames has a target that is still a primary, while the member that has replaced it is dead.
+func TestLossOfAPrimaryThatNoRecordNames(t *testing.T) {
+	failback := Request{Kind: Failback, Unplanned: true, Plan: "p"}
+	for _, engine := range database.Engines() {
+		text := questionOf(t, schedule{engine: engine}, failback, func(ctx context.Context, w *world) {
+			w.locked(func() {
+				w.sites["city-a"].Fenced = true
+				w.MakePrimary("remote")
+			})
+			time.Sleep(3 * time.Second)
+			withoutPower("remote")(ctx, w)
+		})
+		if want := "orders: the changes that only remote has accepted"; !strings.Contains(text, want) {
+			t.Errorf("%s: found\n%s\nexpected %q", engine, text, want)
+		}
+	}
+}

@@ -252,6 +252,9 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	if site := r.unrecordedPrimary(m, last); site != "" { // the lag behind that one is unknown
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured, Sites: []policy.SiteID{site}}
 	}
+	if sites := r.absentPrimaries(m, last); measured.Condition == policy.LossIsPrimary && len(sites) > 0 && !m.replaced(all) {
+		return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: sites}
+	}
 	if err != nil || !m.replaced(all) {
 		return r.withoutBound(measured)
 	}
@@ -260,6 +263,18 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 		loss.Condition = policy.LossPromoted
 	}
 	return loss
+}
+
+// absentPrimaries returns the other members that were primaries when they last answered, and that no promotion has
+// replaced. They may have accepted writes after the target, even if that is still a primary.
+func (r *databases) absentPrimaries(target *member, last replicaset.Primary) (sites []policy.SiteID) {
+	for _, m := range r.outside() {
+		absent := m.Database == target.Database && m.Err != nil
+		if absent && !m.RestoreOnly && r.wasPrimary(m) && !slices.Contains(last.Replaced, m.Site) {
+			sites = append(sites, m.Site)
+		}
+	}
+	return sites
 }
 
 // unrecordedPrimary returns the member of a pair that the register lets run alone, if a target has the data of the other
