@@ -81,7 +81,8 @@ func (g *Guard) completeClaim(ctx context.Context, db *database.Config, quorum *
 	if err := g.Cluster.Force(ctx, db.Name, r.Site, func(register.Register) error { return g.stillPrimary(ctx, db, r.Site, settled) }); err != nil {
 		return err
 	}
-	return g.Cluster.amend(ctx, r.Primary, func(p *Primary) { p.Unclaimed = false })
+	g.amend(ctx, r.Primary, func(p *Primary) { p.Unclaimed = false })
+	return nil
 }
 
 // stillPrimary returns an error if the record of a primary may be out of date. An open member of the

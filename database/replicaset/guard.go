@@ -211,9 +211,21 @@ func (g *Guard) removeReplaced(ctx context.Context, p Primary, remove func(polic
 }
 
 func (g *Guard) amend(ctx context.Context, p Primary, change func(*Primary)) {
+	if g.atLostSite(ctx) {
+		return
+	}
 	if err := g.Cluster.amend(ctx, p, change); err != nil {
 		g.Log.Warn("can't store the members of a database", "database", p.Database, "error", err)
 	}
+}
+
+// atLostSite reports whether the site of this node is declared lost. The guard then leaves the records to the other sites.
+// Its own version would replace the valid one here, and be void: after the readmission, this node would have none (ADR 9).
+func (g *Guard) atLostSite(ctx context.Context) bool {
+	status, _ := g.State(ctx) // it is empty while the node stops
+	return slices.ContainsFunc(status.Sites, func(s policy.SiteStatus) bool {
+		return s.Lost && slices.ContainsFunc(status.Members, func(m policy.MemberStatus) bool { return m.Node == status.Node && m.Site == s.Site })
+	})
 }
 
 // fence blocks writes to a former primary that has returned. The lock keeps it from
