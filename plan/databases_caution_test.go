@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/scloudstack/pharos/database"
+	"github.com/scloudstack/pharos/database/replicaset"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -164,17 +165,30 @@ func TestAbsentMemberWithoutARole(t *testing.T) {
 // TestLossOfAPrimaryThatNoRecordNames has a target that is still a primary, while the member that has replaced it is dead.
 func TestLossOfAPrimaryThatNoRecordNames(t *testing.T) {
 	failback := Request{Kind: Failback, Unplanned: true, Plan: "p"}
-	for _, engine := range database.Engines() {
-		text := questionOf(t, schedule{engine: engine}, failback, func(ctx context.Context, w *world) {
+	for name, knowledge := range map[string]func(context.Context, *world){
+		"it was promoted by hand": func(context.Context, *world) {},
+		"no node has seen its role": func(_ context.Context, w *world) {
+			w.locked(func() { w.sites["remote"].unknownRole = true })
+		},
+		"the record of its run is missing": func(ctx context.Context, w *world) {
+			promoted := replicaset.Primary{Site: "remote", Run: "p-gone", Started: time.Now()}
+			console := w.console()
+			if err := console.cluster.Members.RecordPromotion(ctx, &console.config().Databases()[0], promoted, "ann"); err != nil {
+				t.Error(err)
+			}
+		},
+	} {
+		text := questionOf(t, schedule{engine: database.MariaDB}, failback, func(ctx context.Context, w *world) {
 			w.locked(func() {
 				w.sites["city-a"].Fenced = true
 				w.MakePrimary("remote")
 			})
+			knowledge(ctx, w)
 			time.Sleep(3 * time.Second)
 			withoutPower("remote")(ctx, w)
 		})
 		if want := "orders: the changes that only remote has accepted"; !strings.Contains(text, want) {
-			t.Errorf("%s: found\n%s\nexpected %q", engine, text, want)
+			t.Errorf("%s: found\n%s\nexpected %q", name, text, want)
 		}
 	}
 }

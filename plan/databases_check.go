@@ -252,10 +252,10 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	if site := r.unrecordedPrimary(m, last); site != "" { // the lag behind that one is unknown
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured, Sites: []policy.SiteID{site}}
 	}
-	if sites := r.absentPrimaries(m, last); measured.Condition == policy.LossIsPrimary && len(sites) > 0 && !m.replaced(all) {
-		return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: sites}
-	}
 	if err != nil || !m.replaced(all) {
+		if sites := r.absentPrimaries(m, last); measured.Condition == policy.LossIsPrimary && len(sites) > 0 {
+			return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: sites}
+		}
 		return r.withoutBound(measured)
 	}
 	loss := policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
@@ -265,12 +265,13 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 	return loss
 }
 
-// absentPrimaries returns the other members that were primaries when they last answered, and that no promotion has
+// absentPrimaries returns the unreachable members that may be primaries, and that no promotion has
 // replaced. They may have accepted writes after the target, even if that is still a primary.
 func (r *databases) absentPrimaries(target *member, last replicaset.Primary) (sites []policy.SiteID) {
 	for _, m := range r.outside() {
 		absent := m.Database == target.Database && m.Err != nil
-		if absent && !m.RestoreOnly && r.wasPrimary(m) && !slices.Contains(last.Replaced, m.Site) {
+		mayBePrimary := !m.RestoreOnly && r.lastState(m).Role != database.Replica // a restart of the nodes forgets the role
+		if absent && mayBePrimary && !slices.Contains(last.Replaced, m.Site) {
 			sites = append(sites, m.Site)
 		}
 	}
