@@ -54,9 +54,9 @@ func (a *app) siteReadmitCmd() *cobra.Command {
 	return a.orderCmd(&order, &cobra.Command{
 		Use:   "readmit SITE... --reason REASON",
 		Short: "Readmit lost sites to the quorum",
-		Long: `The nodes of the site replace their state with a copy from the other nodes and
-vote again. This moves no traffic: use 'pharos return' for that. Needs the role
-approve.`,
+		Long: `The nodes of the site set aside the orders that were given there during the
+loss, and vote again. This moves no traffic: use 'pharos return' for that. Needs
+the role approve.`,
 		Example:           `  pharos site readmit city-a city-b --reason "power restored, data verified"`,
 		ValidArgsFunction: a.completeAll(lostSites),
 	}, severalSites(&order))

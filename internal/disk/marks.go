@@ -26,7 +26,7 @@ type Marks struct {
 	SignOuts    []byte // sessions of the dashboard that were ended
 }
 
-// RefillMark reports whether the node is copying all entries from its peers.
+// RefillMark reports whether the node is copying entries from its peers.
 type RefillMark uint8
 
 // States of a refill; the zero value leaves the mark unchanged.

@@ -19,7 +19,7 @@ import (
 //	"stamp"                    time when the node last served (RFC 3339)
 //	"incarnation"              of the last start (8 bytes, big endian)
 //	"chain"                    name of the node's audit chain
-//	"refilling"                exists while the node copies all entries from its peers
+//	"refilling"                exists while the node copies entries from its peers
 //	"keys"                     current and former public keys by node (JSON, keys in base64)
 //	"events"                   events of the last day that the node has seen (JSON)
 //	"charts"                   values of the dashboard's charts (gob, because JSON has no unknown number)

@@ -297,3 +297,32 @@ func TestReadmissionWithoutAPeer(t *testing.T) {
 	want("after a restart", "a1", policy.KindActiveMetro, 1)
 	want("after a restart", "a1", policy.KindOverride, 0)
 }
+
+// TestLossOfAnotherSiteArrivesDuringARefill has a node that learns only after its own readmission that an order is void.
+func TestLossOfAnotherSiteArrivesDuringARefill(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := newTestCluster(t)
+	c.start(t, "a1", "b1", "r1")
+	c.all(t, addrA, "a1", "b1", "r1")
+	c.stop(t, "b1")
+	c.give(t, "r1", loss("city-a"))
+	c.awaitLoss(t, "city-a", "a1")
+	c.stop(t, "a1")
+	c.give(t, "r1", loss("city-b"))
+	c.stop(t, "r1")
+	c.start(t, "a1", "b1")
+	c.give(t, "b1", policy.Order{Kind: policy.KindOverride, Key: "service/shop", Override: &policy.Override{Site: "remote"}, BreakGlass: policy.BuiltinRules()})
+	c.all(t, addrR, "a1", "b1")
+	c.stop(t, "b1")
+	c.give(t, "a1", readmission("city-a"))
+
+	c.start(t, "r1")
+	c.awaitLoss(t, "city-b", "a1")
+	c.awaitRefill(t, "city-a", "a1")
+	if list := c["a1"].status().Decision.Overrides; len(list) != 0 {
+		t.Errorf("a1 holds %+v, expected no override", list)
+	}
+}

@@ -86,7 +86,7 @@ func (s *State) VoidEntries() (list []policy.Entry) {
 	}
 	own := s.ix.nodes[s.ix.self].Site
 	if !s.HasCurrentEntries(own) {
-		return nil // the readmission replaces all its entries
+		return nil // the readmission sets them aside
 	}
 	for _, e := range s.entries {
 		steers := e.Kind.Info().Order || e.Kind == policy.KindMove || e.Kind == policy.KindOverrideEnd
