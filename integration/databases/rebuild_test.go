@@ -242,6 +242,23 @@ func TestRebuildNamesForeignTimeline(t *testing.T) {
 	p.await("remote", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "1")
 }
 
+// TestRebuildForgetsAnAbandonedTimeline has a replica that has learned of a promotion, but could not follow it. Then the
+// former primary continues. With the history of that timeline, the replica would not start.
+func TestRebuildForgetsAnAbandonedTimeline(t *testing.T) {
+	tier.Soak(t, 10*time.Second)
+	p := newPostgres(t, newNetwork(t))
+	p.create()
+	p.sql("remote", "SELECT pg_promote()")
+	p.sql("city-a", "SET synchronous_commit = local; CREATE TABLE later AS SELECT 42")
+	p.sql("city-a", "CHECKPOINT")
+	p.await("city-b", "SELECT count(*) FROM pg_tables WHERE tablename = 'later'", "1")
+	p.run("city-b", "cp", "remote/pg_wal/00000002.history", "city-b/pg_wal/") // as its first connection to remote does
+
+	p.rebuild("city-b", "10.1.0.1:5432")
+	p.sql("city-a", "SET synchronous_commit = local; INSERT INTO later VALUES (43)")
+	p.await("city-b", "SELECT count(*) FROM later", "2")
+}
+
 // TestRebuildKeepsLinkedLog copies all data to a server whose log has its own volume. The kept data needs its former log.
 func TestRebuildKeepsLinkedLog(t *testing.T) {
 	tier.System(t)
