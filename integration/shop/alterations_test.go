@@ -71,6 +71,13 @@ var alterations = []struct {
 	{"both-cities-lost", "a suggested command failed", judge.CommandFailed, func(r *judge.Record) {
 		r.Commands[slices.IndexFunc(r.Commands, func(c judge.Command) bool { return strings.Contains(c.Text, "pharos failback to-remote --reason") })].Exit = 1
 	}},
+	{"both-cities-lost", "a run was refused for a loss that it did not have", judge.CommandFailed, func(r *judge.Record) {
+		c := &r.Commands[slices.IndexFunc(r.Commands, func(c judge.Command) bool { return strings.Contains(c.Text, "pharos failback to-remote --reason") })]
+		c.Exit, c.Stderr = 1, "to accept this loss, run "+acceptLoss
+		for i := range r.Runs {
+			r.Runs[i].DataLoss = true
+		}
+	}},
 	{"both-cities-lost", "a suggested command caused the outage", judge.CommandWorse, func(r *judge.Record) {
 		off := r.Steps[0].At
 		r.Steps, r.Commands[0].Period = nil, judge.Period{From: off.Add(-3 * time.Second), To: off.Add(3 * time.Second)}

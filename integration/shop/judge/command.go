@@ -4,7 +4,13 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/scloudstack/pharos/plan"
 )
+
+// confirmableLoss is the largest loss that a run accepts without --break-glass (docs/reference/plans.md).
+const confirmableLoss = 5 * time.Second
 
 // partiallyApplied is the exit code of a command that did all that was possible.
 const partiallyApplied = 3
@@ -24,7 +30,7 @@ func (v *verdict) judgeCommands() {
 			continue
 		}
 		v.applied[CommandFailed]++
-		if c.Failed() {
+		if c.Failed() && !v.warnsOfLoss(c) {
 			v.report(CommandFailed, c.Text, c.From, "%s suggested %s, which failed: %s", c.Node, c.Text, strings.TrimSpace(cmp.Or(c.Stderr, c.Stdout)))
 		}
 		if v.disturbed(Period{c.To, c.To.Add(detection)}) {
@@ -37,4 +43,16 @@ func (v *verdict) judgeCommands() {
 			v.reportDelay(CommandWorse, c.Text, c.From, lasted, "%s suggested %s, and then all orders failed %s", c.Node, c.Text, outages[i])
 		}
 	}
+}
+
+// warnsOfLoss reports whether the rule data-loss has refused a command, and was right: the run that has accepted the
+// loss lacked more than confirmableLoss. The status never suggests --break-glass, so this refusal is the way to it.
+func (r *Record) warnsOfLoss(c Command) bool {
+	i := slices.IndexFunc(r.Runs, func(run plan.Run) bool { return run.DataLoss && run.Started.After(c.From) && !run.Promoting.IsZero() })
+	if i < 0 || !strings.Contains(c.Stderr, "--break-glass data-loss") {
+		return false
+	}
+	lacks := lackingAfter(r.Runs[i], r.Rows)
+	lost := r.acknowledged(func(o Order) bool { return o.Ended.Before(c.From) && lacks(o.ID) && !r.givenUp(r.Rows, o, c.From) })
+	return len(lost) > 0 && lost[len(lost)-1].Ended.Sub(lost[0].Began) > confirmableLoss
 }
