@@ -8,6 +8,7 @@ import (
 
 	"github.com/scloudstack/pharos/cluster"
 	"github.com/scloudstack/pharos/integration/testkit"
+	"github.com/scloudstack/pharos/internal/engine"
 	"github.com/scloudstack/pharos/policy"
 )
 
@@ -324,5 +325,26 @@ func TestLossOfAnotherSiteArrivesDuringARefill(t *testing.T) {
 	c.awaitRefill(t, "city-a", "a1")
 	if list := c["a1"].status().Decision.Overrides; len(list) != 0 {
 		t.Errorf("a1 holds %+v, expected no override", list)
+	}
+}
+
+// TestRefillNeedsAnExchangeOfItsOwn gets the readmission with the end of an exchange, in which the void entries still counted.
+func TestRefillNeedsAnExchangeOfItsOwn(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	c := newTestCluster(t)
+	c.start(t, "a1", "r1")
+	c.give(t, "r1", loss("city-a"))
+	c.awaitLoss(t, "city-a", "a1")
+	c.stop(t, "r1")
+	copying, err := c["a1"].node.loop.change(t.Context(), func(l *loop, _ time.Time) bool {
+		end := policy.Entry{Kind: policy.KindSiteLost, Key: "city-a", Deleted: true}
+		l.apply(engine.Ready{Merged: []policy.Entry{end}, Met: []policy.NodeID{"r1"}})
+		return l.refill != nil
+	})
+	if !copying || err != nil {
+		t.Errorf("a1 has ended its refill (%v), expected that it waits for r1", err)
 	}
 }
