@@ -253,10 +253,11 @@ func (r *databases) loss(m *member, all records) policy.Loss {
 		return policy.Loss{Object: m.Database.Name, Condition: policy.LossNeverMeasured, Sites: []policy.SiteID{site}}
 	}
 	if err != nil || !m.replaced(all) {
+		measured = r.withoutBound(measured)
 		if sites := r.absentPrimaries(m, last); measured.Condition == policy.LossIsPrimary && len(sites) > 0 {
 			return policy.Loss{Object: m.Database.Name, Condition: policy.LossDiverged, Sites: sites}
 		}
-		return r.withoutBound(measured)
+		return measured
 	}
 	loss := policy.Loss{Object: m.Database.Name, Condition: policy.LossMoved, Sites: []policy.SiteID{last.Site}, Since: run.Promoting.UTC().Truncate(time.Second)}
 	if run.Moved.IsZero() {
