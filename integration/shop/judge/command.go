@@ -49,7 +49,8 @@ func (v *verdict) judgeCommands() {
 // loss lacked more than confirmableLoss. The status never suggests --break-glass, so this refusal is the way to it.
 func (r *Record) warnsOfLoss(c Command) bool {
 	i := slices.IndexFunc(r.Runs, func(run plan.Run) bool { return run.DataLoss && run.Started.After(c.From) && !run.Promoting.IsZero() })
-	if i < 0 || !strings.Contains(c.Stderr, "--break-glass data-loss") {
+	const accept = "--break-glass data-loss"
+	if i < 0 || !strings.Contains(c.Stderr, accept) || strings.Contains(c.Text, accept) {
 		return false
 	}
 	lacks := lackingAfter(r.Runs[i], r.Rows)
