@@ -113,18 +113,22 @@ func (c Config) turn(site string) time.Duration {
 // listSources lists each new source of a dataset when it is the turn of this node, until ctx ends.
 func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 	var listed time.Time // Direction.Since
+	sources := map[string]time.Time{d.Source.Name: time.Unix(0, 0)}
 	for supervise.Sleep(ctx, followInterval) {
 		now, _ := r.trust.direction(ctx, d) // fails only while the node stops
 		current, err := d.From(now.Source)  // runs report an unknown store
 		source := current.Source
 		newSource := err == nil && now.Since.After(listed)
+		if newSource {
+			sources[source.Name] = now.Since
+		}
 		if !newSource || !source.Usable(cfg.Node, cfg.Site) {
 			continue
 		}
 		if time.Since(now.Since).Abs() < cfg.turn(source.Site) {
 			continue
 		}
-		if err := d.listSource(ctx, source, now); err == nil {
+		if err := d.listSource(ctx, source, sources, now); err == nil {
 			listed = now.Since
 		} else if ctx.Err() == nil {
 			r.log.Warn("can't list the new source of a dataset", "dataset", d.Name, "store", source.Name, "error", err)
@@ -133,13 +137,13 @@ func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 	}
 }
 
-// listSource adds the youngest copies at a new source to its ledger.
-func (d Dataset) listSource(ctx context.Context, source Location, now Direction) error {
+// listSource adds the youngest copies at a new source to its ledger, and the former sources: see NoteNewSource.
+func (d Dataset) listSource(ctx context.Context, source Location, sources map[string]time.Time, now Direction) error {
 	at, err := d.Open(source)
 	if err != nil {
 		return err
 	}
-	return d.record(source, at.Store).ledger().NoteNewSource(ctx, at.Prefix, d.Source.Name, now.Since)
+	return d.record(source, at.Store).ledger().NoteNewSource(ctx, at.Prefix, sources, now.Since)
 }
 
 // ledger returns the ledger in the store of a control record. Only nodes with the role replicate may sign it.

@@ -287,6 +287,38 @@ func TestUnfinishedCopies(t *testing.T) {
 	})
 }
 
+// TestSourceThatNoCopyHasReached loses a source before its first run, so that no other store has a trace of its files.
+// In the second round, they know it as a source that the clients have left long ago.
+func TestSourceThatNoCopyHasReached(t *testing.T) {
+	t.Parallel()
+	visit(t, func(t *testing.T, w *town) {
+		w.put("a", "x=1")
+		for _, all := range []string{"x=1 y=2", "x=1 y=2 z=3"} {
+			time.Sleep(twoTurns)
+			aReturns, bReturns := w.lose(t, "a"), w.lose(t, "b")
+			w.move("r")
+			w.expectSource("r")
+			w.put("r", all[len(all)-3:])
+			rReturns := w.lose(t, "r")
+			aReturns()
+			bReturns()
+			w.move("a")
+			time.Sleep(twoTurns)
+			if got := w.text(); !strings.Contains(got, "files written at r") {
+				t.Errorf("before %q: found %q, expected that the files of r are not copied yet", all, got)
+			}
+
+			rReturns()
+			time.Sleep(2 * twoTurns)
+			w.expectAll(all)
+			if got := w.text(); got != "copied from a" {
+				t.Errorf("with %q: found %q, expected no exception", all, got)
+			}
+			w.rest(lateWrites)
+		}
+	})
+}
+
 func TestLossJustAfterAMove(t *testing.T) {
 	copied := time.Now().Add(-time.Minute)
 	s := Status{Target: "r", Lease: "r", CompleteTo: copied, Collected: map[string]time.Time{"a": copied}}

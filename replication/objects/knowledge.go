@@ -201,15 +201,17 @@ func (l Ledger) addKnowledge(ctx context.Context, more knowledge) error {
 }
 
 // NoteNewSource adds the youngest copies in a folder of a store that became the source at a time. They are not covered
-// by the time of a complete run, and must not come back if the application deletes them. configured is the name of the
-// configured source.
-func (l Ledger) NoteNewSource(ctx context.Context, prefix, configured string, at time.Time) error {
+// by the time of a complete run, and must not come back if the application deletes them. sources has the
+// stores that have been the source, with the last time at which each became it.
+func (l Ledger) NoteNewSource(ctx context.Context, prefix string, sources map[string]time.Time, at time.Time) error {
 	known, _, err := l.readKnowledge(ctx)
 	if err != nil || !at.After(known.Listed) {
 		return err
 	}
 	more := newKnowledge()
-	more.advance(configured, writes{Used: time.Unix(0, 0)}) // also if it was never copied completely
+	for name, since := range sources { // no run may have copied from them, and left their use in this ledger
+		more.advance(name, writes{Used: since})
+	}
 	more.advance(l.Name, writes{Used: at})
 	if err := l.addKnowledge(ctx, more); err != nil {
 		return err
