@@ -113,7 +113,7 @@ func (c Config) turn(site string) time.Duration {
 // listSources lists each new source of a dataset when it is the turn of this node, until ctx ends.
 func (r *Replicator) listSources(ctx context.Context, cfg Config, d Dataset) {
 	var listed time.Time // Direction.Since
-	sources := map[string]time.Time{d.Source.Name: time.Unix(0, 0)}
+	sources := map[string]time.Time{}
 	for supervise.Sleep(ctx, followInterval) {
 		now, _ := r.trust.direction(ctx, d) // fails only while the node stops
 		current, err := d.From(now.Source)  // runs report an unknown store
@@ -143,7 +143,7 @@ func (d Dataset) listSource(ctx context.Context, source Location, sources map[st
 	if err != nil {
 		return err
 	}
-	return d.record(source, at.Store).ledger().NoteNewSource(ctx, at.Prefix, sources, now.Since)
+	return d.record(source, at.Store).ledger().NoteNewSource(ctx, at.Prefix, d.Source.Name, sources, now.Since)
 }
 
 // ledger returns the ledger in the store of a control record. Only nodes with the role replicate may sign it.

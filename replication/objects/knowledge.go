@@ -201,17 +201,15 @@ func (l Ledger) addKnowledge(ctx context.Context, more knowledge) error {
 }
 
 // NoteNewSource adds the youngest copies in a folder of a store that became the source at a time. They are not covered
-// by the time of a complete run, and must not come back if the application deletes them. sources has the
-// stores that have been the source, with the last time at which each became it.
-func (l Ledger) NoteNewSource(ctx context.Context, prefix string, sources map[string]time.Time, at time.Time) error {
+// by the time of a complete run, and must not come back if the application deletes them. configured is the name of the
+// configured source. sources has the stores that have been the source, with the last time at which each became it.
+func (l Ledger) NoteNewSource(ctx context.Context, prefix, configured string, sources map[string]time.Time, at time.Time) error {
 	known, _, err := l.readKnowledge(ctx)
 	if err != nil || !at.After(known.Listed) {
 		return err
 	}
 	more := newKnowledge()
-	for name, since := range sources { // no run may have copied from them, and left their use in this ledger
-		more.advance(name, writes{Used: since})
-	}
+	more.advance(configured, writes{Used: time.Unix(0, 0)}) // also if it was never copied completely
 	more.advance(l.Name, writes{Used: at})
 	if err := l.addKnowledge(ctx, more); err != nil {
 		return err
@@ -220,6 +218,13 @@ func (l Ledger) NoteNewSource(ctx context.Context, prefix string, sources map[st
 	since, _ := known.lacksSince(l.Name)
 	if err := more.noteCopies(ctx, Place{l.Store, prefix}, l.Name, since); err != nil {
 		return err
+	}
+	// A source that no run has reached has left no trace here. It has sent no copies, so the listing has ignored it.
+	for name, used := range sources {
+		if now := time.Now(); used.After(now) { // withoutFuture would forget what is known of that store
+			used = now
+		}
+		more.advance(name, writes{Used: used})
 	}
 	more.Listed = at
 	return l.addKnowledge(ctx, more)
