@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -93,8 +92,15 @@ func (c mariaControl) pair(ctx context.Context) (PairState, error) {
 		return PairState{}, err
 	}
 	all, err := parseBinlogState(role["state"])
-	own := slices.DeleteFunc(all, func(g GTID) bool { return !g.from(role["server"]) })
-	state.Identity, state.Own = role["paired"], GTIDs(own).String()
+	var own, replicated GTIDs
+	for _, g := range all {
+		if g.from(role["server"]) {
+			own = append(own, g)
+		} else {
+			replicated = append(replicated, g)
+		}
+	}
+	state.Identity, state.Own, state.Replicated = role["paired"], own.String(), replicated.String()
 	return state, err
 }
 

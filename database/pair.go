@@ -36,6 +36,8 @@ type PairState struct {
 	Identity string
 	// Own changes with each transaction that the server writes itself. It is "" if the engine has no WritableReplicas.
 	Own string
+	// Replicated is the same for the transactions that it has from other servers.
+	Replicated string
 	// Collations has the versions of the default collations of PostgreSQL's databases.
 	Collations Collations
 	// Obstacles make an automatic failover unsafe or impossible. Each has its remedy.

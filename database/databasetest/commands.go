@@ -76,6 +76,7 @@ func (s *Session) Pair(ctx context.Context) (database.PairState, error) {
 		p := database.PairState{Waits: m.Required > 0, Waiting: min(1, m.waiting), Started: s.started(), Identity: fmt.Sprint(m.Foreign)}
 		if !s.set.Engine.PromotesLate {
 			p.Confirmed, p.Own = fmt.Sprint(m.confirmed), fmt.Sprint(m.Errant, m.own)
+			p.Replicated = fmt.Sprint(len(m.Log) - m.own)
 		} else {
 			p.Boot, p.Resumed, p.Segment = fmt.Sprint(m.Boots), m.resumed, uint64(max(1, s.set.Segment))*recordSize
 		}

@@ -12,12 +12,30 @@ import (
 
 // This file has the search for errant transactions. It is slower than the checks of watch.go.
 
-// searchErrant looks for transactions of a replica's own whenever it has written one, until ctx ends.
+// searchInput identifies the logs that a search compares, see database.PairState.
+type searchInput struct {
+	own        string // of the replica
+	replicated string // of the primary
+}
+
+// needsSearch reports whether the last search of a replica is out of date. Needless searches would do harm:
+// a primary that has purged its log or was restored seems to have all transactions before the start of that log.
+func (h *history) needsSearch(now searchInput) bool {
+	if now.own != h.searched.own {
+		return true
+	}
+	// Its commits as a primary can reach the other member through a third one. Those as a replica can't.
+	mayHaveArrived := h.errant != "" && !h.wroteAsReplica
+	return mayHaveArrived && now.replicated != h.searched.replicated
+}
+
+// searchErrant looks for transactions of a replica's own whenever that is needed, until ctx ends.
 func (w *watcher) searchErrant(ctx context.Context, site policy.SiteID) {
 	for supervise.Sleep(ctx, checkInterval) {
 		primary := w.failover.Other(site)
 		m, p := w.member(site), w.member(primary)
-		if m.Role != database.Replica || p.Role != database.Primary || m.pair.Own == m.searched {
+		input := searchInput{own: m.pair.Own, replicated: p.pair.Replicated}
+		if m.Role != database.Replica || p.Role != database.Primary || !m.needsSearch(input) {
 			continue
 		}
 		found, err := w.errant(ctx, site, primary)
@@ -26,7 +44,7 @@ func (w *watcher) searchErrant(ctx context.Context, site policy.SiteID) {
 			continue
 		}
 		w.update(site, func(now *watched) {
-			now.errant, now.searched = found, m.pair.Own
+			now.errant, now.searched = found, input
 			now.wroteAsReplica = now.wroteAsReplica && (found != "" || now.pair.Own != m.pair.Own)
 		})
 	}

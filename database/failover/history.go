@@ -46,8 +46,8 @@ type history struct {
 	// errant describes the transactions that it has committed as a replica, and that its primary
 	// lacks; "" if there are none. They protect its data from a rebuild, unlike facts.diverged.
 	errant         string
-	searched       string // identifies the state of its log at the last search for them
-	wroteAsReplica bool   // it has, and no search has found since that the primary has those transactions
+	searched       searchInput // of the last search for them
+	wroteAsReplica bool        // it has, and no search has found since that the primary has those transactions
 }
 
 // followPrimary compares the check of a primary with its past. before is its last check, and replica that of the other member.
@@ -59,7 +59,7 @@ func (h *history) followPrimary(site policy.SiteID, c, before, replica check) {
 		// A snapshot of its time as the primary needs no promotion, so a claim would simply open it.
 		h.lacks = h.lacks || h.promotedWith != nil && database.WentBack(c.Written, h.promotedWith)
 	}
-	h.errant, h.searched, h.wroteAsReplica = "", "", false
+	h.errant, h.searched, h.wroteAsReplica = "", searchInput{}, false
 	// A rebuild of MariaDB by hand also ends as a fenced primary with less. That of PostgreSQL ends as a replica.
 	if !c.fenced() || c.resumedSince(before) {
 		h.suspectRevert(site, c.Written, before.Applied)

@@ -53,6 +53,7 @@ const usualNight = 2 * time.Minute
 // onlyEngine has the nights whose subject is not the database, or only one engine, each with the one engine that plays it.
 // Other nights play their failovers, switchovers and restores with both engines.
 var onlyEngine = map[string]string{
+	"cities-lost-in-turn":    "mariadb", // only its replicas are searched for transactions of their own
 	"cloud-by-name":          "postgresql",
 	"dataset-behind":         "mariadb",
 	"dead-balancer":          "mariadb",
