@@ -103,24 +103,43 @@ func (f *faults) startDatabase(m *lab.Machine) {
 	_, _ = run(m, "timeout 10 systemctl start ssh "+f.engine.name)
 }
 
-// setCables cuts the links that are cut or have an end without power, and connects all others.
-func (f *faults) setCables() {
+// cables returns all links and uplinks, with true for those that are cut or have an end without power.
+func (f *faults) cables() map[*lab.Link]bool {
 	down := map[*lab.Link]bool{}
-	all := f.lab.Links()
 	for _, s := range f.sites {
 		at := f.lab.Site(s.name)
-		all = append(all, at.Uplink())
 		for _, link := range append(at.Links(), at.Uplink()) {
-			down[link] = down[link] || f.dark[s]
+			down[link] = down[link] || f.dark[s] || f.cut[link]
 		}
 	}
+	return down
+}
+
+// setCables cuts the cables that are down, and connects all others.
+func (f *faults) setCables() {
+	down := f.cables()
+	all := f.lab.Links()
+	for _, s := range f.sites {
+		all = append(all, f.lab.Site(s.name).Uplink())
+	}
 	for _, link := range all {
-		if down[link] || f.cut[link] {
+		if down[link] {
 			link.Cut()
 		} else {
 			link.Mend()
 		}
 	}
+}
+
+// cutOff returns the sites that have no link to another.
+func (f *faults) cutOff() (names []string) {
+	down := f.cables()
+	for _, s := range f.sites {
+		if !slices.ContainsFunc(f.lab.Site(s.name).Links(), func(link *lab.Link) bool { return !down[link] }) {
+			names = append(names, s.name)
+		}
+	}
+	return names
 }
 
 func (f *faults) link(name string) (*lab.Link, error) {

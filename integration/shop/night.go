@@ -98,9 +98,11 @@ func (n *night) play(script string) {
 // change records a step that changes the deployment, and carries it out.
 func (n *night) change(s judge.Step, do func() error) error {
 	s.At = time.Now()
-	n.with(func(r *judge.Record) { r.Steps = append(r.Steps, s) })
+	var index int
+	n.with(func(r *judge.Record) { index, r.Steps = len(r.Steps), append(r.Steps, s) })
 	n.endHealthy(time.Now())
 	err := do()
+	n.with(func(r *judge.Record) { r.Steps[index].CutOff = n.faults.cutOff() })
 	n.beginHealthy()
 	return err
 }

@@ -170,9 +170,29 @@ func (v *verdict) judgeOutage(r plan.Run) {
 	v.applied[EvidenceOutage]++
 	// An outage is known to be over only when an order has ended, and some applications need seconds for that.
 	proven := longest.length() - v.usualOrder() - v.pauseAfter(longest)
-	if proven > r.Duration()+understated || longest.length() < r.Duration()-overstated {
+	// A site that was cut off before can't learn when the services failed.
+	possible := longest.length() + v.cutOffBefore(string(r.To), longest.From)
+	if proven > r.Duration()+understated || possible < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
 	}
+}
+
+// cutOffBefore returns for how long a site had been cut off at a time, or 0. It needs time to detect the return of a link.
+func (r *Record) cutOffBefore(site string, t time.Time) time.Duration {
+	var since time.Time
+	for _, s := range r.Steps {
+		switch cut := slices.Contains(s.CutOff, site); {
+		case s.At.After(t):
+		case cut && since.IsZero():
+			since = s.At
+		case !cut && t.Sub(s.At) > detection:
+			since = time.Time{}
+		}
+	}
+	if since.IsZero() {
+		return 0
+	}
+	return t.Sub(since)
 }
 
 // pauseAfter returns the time between the last order that failed in an outage and the next order, or 0 if

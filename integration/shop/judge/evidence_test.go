@@ -11,19 +11,27 @@ import (
 func TestOutageOfAReport(t *testing.T) {
 	at := func(second int) time.Time { return time.Date(2026, 12, 17, 23, 0, second, 0, time.UTC) }
 	const usual, cold = 490 * time.Millisecond, 1510 * time.Millisecond
+	cut := func(second int, sites ...string) Step { return Step{At: at(second), CutOff: sites} }
 	for _, tt := range []struct {
 		name     string
 		from, to int           // seconds of the reported outage
 		first    time.Duration // of the first order after the outage
+		steps    []Step
 		violated bool
 	}{
-		{"it ends with the last order that failed", 11, 50, cold, false},
-		{"it ends too early", 11, 45, usual, true},
-		{"it begins too late", 15, 50, usual, true},
-		{"all orders hang after it", 11, 50, 5 * time.Second, true},
-		{"it is too long", 0, 55, usual, true},
+		{"it ends with the last order that failed", 11, 50, cold, nil, false},
+		{"it ends too early", 11, 45, usual, nil, true},
+		{"it begins too late", 15, 50, usual, nil, true},
+		{"all orders hang after it", 11, 50, 5 * time.Second, nil, true},
+		{"it is too long", 0, 55, usual, nil, true},
+		{"it begins when the target was cut off", -30, 52, usual, []Step{cut(-30, "remote"), cut(-5, "remote")}, false},
+		{"a link has just returned", -30, 52, usual, []Step{cut(-30, "remote"), cut(9)}, false},
+		{"a link has returned long before", -30, 52, usual, []Step{cut(-30, "remote"), cut(-20)}, true},
+		{"it begins before the target was cut off", -30, 52, usual, []Step{cut(-15, "remote")}, true},
+		{"another site was cut off", -30, 52, usual, []Step{cut(-30, "city-b")}, true},
+		{"it begins too late after a cut", 15, 50, usual, []Step{cut(-30, "remote")}, true},
 	} {
-		var r Record
+		r := Record{Steps: tt.steps}
 		for second := 0; second < 100; second += 2 {
 			o := Order{ID: second, Began: at(second), Ended: at(second).Add(usual)}
 			if second >= 10 && second <= 50 {
@@ -34,7 +42,7 @@ func TestOutageOfAReport(t *testing.T) {
 			}
 			r.Orders = append(r.Orders, o)
 		}
-		run := plan.Run{Kind: plan.Failover, Started: at(20), Moved: at(tt.to), Outage: plan.Outage{Failed: at(tt.from)}}
+		run := plan.Run{Kind: plan.Failover, To: "remote", Started: at(20), Moved: at(tt.to), Outage: plan.Outage{Failed: at(tt.from)}}
 		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
 		v.judgeOutage(run)
 		if v.applied[EvidenceOutage] != 1 || len(v.violations) > 0 != tt.violated {

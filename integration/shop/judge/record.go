@@ -56,6 +56,8 @@ type Step struct {
 	At    time.Time
 	Text  string
 	Fault bool // it can break something, or change it while the operator works
+	// CutOff has the sites that have no link to another after it.
+	CutOff []string
 }
 
 // History is the content of a database server or a store over time.
