@@ -46,7 +46,7 @@ func (v *verdict) judgeLoss() {
 	}
 	for _, r := range v.Runs {
 		if !r.Moved.IsZero() {
-			v.judgeRunLoss(r, "shopdb", v.Rows)
+			v.judgeRunLoss(r, databaseOfOrders, v.Rows)
 		}
 		if !r.Moved.IsZero() && r.Database == "" { // the run of a database moves no files
 			v.judgeRunLoss(r, cmp.Or(append(r.RestoredFiles(), "uploads")...), v.Files)

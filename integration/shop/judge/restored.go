@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	backupOfFiles = "uploads-backup"
+	databaseOfOrders = "shopdb"
+	backupOfFiles    = "uploads-backup"
 	// scanTime is the time for which a recovery point may still take in new files.
 	scanTime = 3 * time.Second
 )

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -107,6 +108,7 @@ func (v *verdict) judgeAlarms(h Healthy) {
 		v.applied[SilentAlarm]++
 	}
 	pauses := v.pausesOfCopies(h)
+	maps.Copy(pauses, v.pausesOfReplicas(h))
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
 			grace := Grace(p.Code) + pauses[p.Cause]
@@ -130,6 +132,25 @@ func (r *Record) pausesOfCopies(h Healthy) map[string]time.Duration {
 			if retried && (Period{d.Started, d.Next}).contains(h.From) {
 				pauses["replication/"+d.Dataset+"/"+d.Target] = d.Next.Sub(h.From)
 			}
+		}
+	}
+	return pauses
+}
+
+// reconnection is the time for which a replica of either engine waits on a silent connection, by default.
+const reconnection = time.Minute
+
+// pausesOfReplicas returns the time from a repair until each replica had the last order from before it, by the cause of
+// its alarm. That alarm is true until then. A replica that needs longer than a reconnection gets no more time.
+func (r *Record) pausesOfReplicas(h Healthy) map[string]time.Duration {
+	pauses := map[string]time.Duration{}
+	before := r.acknowledged(func(o Order) bool { return o.Ended.Before(h.From) })
+	if len(before) == 0 {
+		return pauses
+	}
+	for site, rows := range r.Rows {
+		if arrived := rows.FirstSeen[before[len(before)-1].ID]; arrived.After(h.From) {
+			pauses["database/"+databaseOfOrders+"/"+site] = min(arrived.Sub(h.From), reconnection)
 		}
 	}
 	return pauses

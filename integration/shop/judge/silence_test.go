@@ -3,6 +3,7 @@ package judge
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/scloudstack/pharos/database/failover"
 	"github.com/scloudstack/pharos/internal/summary"
@@ -79,6 +80,35 @@ func TestAlarmOfFailedCopy(t *testing.T) {
 			{Asked: at(30), At: at(30), Datasets: []replication.Status{failed}},
 			{Asked: at(tt.shown), At: at(tt.shown), Summary: alarm},
 		}}
+		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
+		v.judgeAlarms(Healthy{From: at(20), To: at(200), Repaired: true})
+		if len(v.violations) > 0 != tt.violated {
+			t.Errorf("%s: found %v, expected a violation: %t", tt.name, v.violations, tt.violated)
+		}
+	}
+}
+
+// All parts work from second 20 on. The replica at remote has missed an order.
+func TestAlarmOfAReplicaThatReconnects(t *testing.T) {
+	at := secondOfNight
+	for _, tt := range []struct {
+		name           string
+		site           string
+		arrived, shown int
+		violated       bool
+	}{
+		{"it has caught up a minute ago", "remote", 40, 100, false},
+		{"the alarm has had its time", "remote", 40, 116, true},
+		{"it was never behind", "remote", 11, 100, true},
+		{"it needs longer than a reconnection", "remote", 140, 156, true},
+		{"the alarm is about another replica", "city-b", 40, 100, true},
+	} {
+		alarm := summary.Summary{Problems: []summary.Problem{{Code: policy.AlarmRPOMissed, Cause: "database/shopdb/" + tt.site}}}
+		r := Record{
+			Orders: []Order{{ID: 1, Began: at(10), Ended: at(11), Row: "city-a"}},
+			Rows:   map[string]*History{"remote": {FirstSeen: map[int]time.Time{1: at(tt.arrived)}}},
+			Views:  []View{{Asked: at(tt.shown), At: at(tt.shown), Summary: alarm}},
+		}
 		v := verdict{Record: &r, reported: map[[2]string]int{}, applied: Counts{}}
 		v.judgeAlarms(Healthy{From: at(20), To: at(200), Repaired: true})
 		if len(v.violations) > 0 != tt.violated {
