@@ -192,3 +192,15 @@ func TestLossOfAPrimaryThatNoRecordNames(t *testing.T) {
 		}
 	}
 }
+
+// TestLossOfAFailoverNamesThePartner repeats a failover to the primary, while both other members are unreachable.
+// The partner may have run alone, although it was last seen as a replica.
+func TestLossOfAFailoverNamesThePartner(t *testing.T) {
+	text := questionOf(t, schedule{engine: database.MariaDB, pair: true}, within(Failover, "city-a"), func(ctx context.Context, w *world) {
+		withoutPower("city-b", "remote")(ctx, w)
+		w.locked(func() { w.sites["remote"].unknownRole = true })
+	})
+	if want := "orders: the changes that only city-b has accepted"; !strings.Contains(text, want) {
+		t.Errorf("found\n%s\nexpected %q", text, want)
+	}
+}
