@@ -30,13 +30,6 @@ func newDatabaseReport(prober *lag.Prober) databaseReport {
 	return r
 }
 
-// made returns the time of a report by the clock of its node. It is zero unless that node knows the state of a database.
-func (r report) made() time.Time {
-	var section struct{ Made time.Time }
-	_ = policy.Value(r.Parts["databases"]).Decode(&section) // most nodes have no such section
-	return section.Made
-}
-
 // databasesPart measures the replication lag of databases, if this node has the role probe. Nodes without it only show
 // the measurements of the others.
 func (n *Node) databasesPart(b *builder) (part, error) {
@@ -67,17 +60,11 @@ func (n *Node) databasesPart(b *builder) (part, error) {
 
 // databases returns the state of the configured databases from the measurements of all nodes.
 func (n *Node) databases() []lag.Status {
-	reports := append([]lag.Report{{Databases: n.lag.Status()}}, n.reports.lags()...)
-	return lag.Merge(n.state().running.settings.Databases, clock(), reports...)
-}
-
-// lags returns the measurements of the other nodes.
-func (r *reports) lags() (list []lag.Report) {
-	for _, s := range r.sections[databaseReport]("databases") {
-		// A late report would understate a lag that grows.
-		list = append(list, lag.Report{Databases: s.Value.Databases, Received: s.Received.Add(-s.Delay)})
+	reports := []lag.Report{{Databases: n.lag.Status()}}
+	for _, s := range n.reports.sections[databaseReport]("databases") {
+		reports = append(reports, lag.Report{Databases: s.Value.Databases, Received: s.Received})
 	}
-	return list
+	return lag.Merge(n.state().running.settings.Databases, clock(), reports...)
 }
 
 // measureDatabases runs the prober. Of the nodes of a site, the node with accounts for the most members measures.

@@ -250,7 +250,7 @@ func (v linksView) current(r section[linksReport]) bool {
 // reportOf returns the report of a node, or an empty report.
 func (v linksView) reportOf(node policy.NodeID) section[linksReport] {
 	if node == v.settings.Node.Name {
-		return section[linksReport]{Node: node, Received: v.now, Value: v.own}
+		return section[linksReport]{node, v.now, v.own}
 	}
 	for _, r := range v.others() {
 		if r.Node == node {

@@ -42,15 +42,13 @@ type reports struct {
 
 type received struct {
 	report
-	at      time.Time
-	transit transit
+	at time.Time
 }
 
 // section is a part's section of another node's report.
 type section[T any] struct {
 	Node     policy.NodeID
 	Received time.Time
-	Delay    time.Duration // by which it was slower than other reports of that node; 0 if that is unknown
 	Value    T
 }
 
@@ -108,7 +106,6 @@ func (r *reports) receive(list []cluster.RawValue) {
 	for _, v := range list {
 		next := received{at: clock()}
 		if policy.Value(v.Value).Decode(&next.report) == nil && next.Format == 1 { // others are from a later release
-			next.transit = r.byNode[v.Node].transit.next(next.made(), next.at)
 			r.keep(v.Node, next)
 		}
 	}
@@ -194,7 +191,7 @@ func (r *reports) all() map[policy.NodeID]received {
 func (r *reports) sections[T any](part string) []section[T] {
 	var list []section[T]
 	for node, from := range r.all() {
-		s := section[T]{Node: node, Received: from.at, Delay: from.transit.delay}
+		s := section[T]{Node: node, Received: from.at}
 		if text, there := from.Parts[part]; there && policy.Value(text).Decode(&s.Value) == nil {
 			list = append(list, s)
 		}
