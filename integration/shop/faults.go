@@ -131,11 +131,12 @@ func (f *faults) setCables() {
 	}
 }
 
-// cutOff returns the sites that have no link to another.
+// cutOff returns the sites that have power, but no link to another.
 func (f *faults) cutOff() (names []string) {
 	down := f.cables()
 	for _, s := range f.sites {
-		if !slices.ContainsFunc(f.lab.Site(s.name).Links(), func(link *lab.Link) bool { return !down[link] }) {
+		linked := slices.ContainsFunc(f.lab.Site(s.name).Links(), func(link *lab.Link) bool { return !down[link] })
+		if !linked && !f.dark[s] {
 			names = append(names, s.name)
 		}
 	}

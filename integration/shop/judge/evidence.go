@@ -170,8 +170,10 @@ func (v *verdict) judgeOutage(r plan.Run) {
 	v.applied[EvidenceOutage]++
 	// An outage is known to be over only when an order has ended, and some applications need seconds for that.
 	proven := longest.length() - v.usualOrder() - v.pauseAfter(longest)
-	// A site that was cut off before can't learn when the services failed.
-	possible := longest.length() + v.cutOffBefore(string(r.To), longest.From)
+	possible := longest.length()
+	if !r.Planned() { // a site that was cut off before can't learn when the services failed
+		possible += v.cutOffBefore(string(r.To), longest.From)
+	}
 	if proven > r.Duration()+understated || possible < r.Duration()-overstated {
 		v.report(EvidenceOutage, r.ID, r.Moved, "%s reports an outage of %s, but all orders failed %s", r.ID, r.Duration().Round(100*time.Millisecond), longest)
 	}

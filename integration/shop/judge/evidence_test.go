@@ -48,6 +48,13 @@ func TestOutageOfAReport(t *testing.T) {
 		if v.applied[EvidenceOutage] != 1 || len(v.violations) > 0 != tt.violated {
 			t.Errorf("%s: found %v, expected a violation: %t", tt.name, v.violations, tt.violated)
 		}
+		if tt.from < 0 { // a planned run knows the time of its fence
+			run.Kind, run.Blocked, v.violations = plan.Switchover, at(tt.from), nil
+			clear(v.reported)
+			if v.judgeOutage(run); len(v.violations) == 0 {
+				t.Errorf("%s: found no violation for a switchover", tt.name)
+			}
+		}
 	}
 }
 

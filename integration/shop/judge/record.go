@@ -56,7 +56,7 @@ type Step struct {
 	At    time.Time
 	Text  string
 	Fault bool // it can break something, or change it while the operator works
-	// CutOff has the sites that have no link to another after it.
+	// CutOff has the sites that have power, but no link to another after it.
 	CutOff []string
 }
 

@@ -1,7 +1,6 @@
 package judge
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -107,11 +106,13 @@ func (v *verdict) judgeAlarms(h Healthy) {
 	if !h.Repaired || h.length() > shortestGrace {
 		v.applied[SilentAlarm]++
 	}
-	pauses := v.pausesOfCopies(h)
-	maps.Copy(pauses, v.pausesOfReplicas(h))
+	pauses, behind := v.pausesOfCopies(h), v.pausesOfReplicas(h)
 	for _, w := range v.Views {
 		for _, p := range w.Summary.Problems {
 			grace := Grace(p.Code) + pauses[p.Cause]
+			if p.Code == policy.AlarmRPOMissed {
+				grace += behind[p.Cause]
+			}
 			if d, found := v.needless(h, p.Code, w.Asked, grace); found && h.contains(w.At) {
 				v.reportDelay(SilentAlarm, p.Cause, w.At, d, "all parts work since %s, but %s shows %s: %s", clock(h.From), w.Node, p.Cause, p.Headline())
 			}
@@ -141,7 +142,7 @@ func (r *Record) pausesOfCopies(h Healthy) map[string]time.Duration {
 const reconnection = time.Minute
 
 // pausesOfReplicas returns the time from a repair until each replica had the last order from before it, by the cause of
-// its alarm. That alarm is true until then. A replica that needs longer than a reconnection gets no more time.
+// its alarm about the RPO. That is true until then. A replica that needs longer than a reconnection gets no more time.
 func (r *Record) pausesOfReplicas(h Healthy) map[string]time.Duration {
 	pauses := map[string]time.Duration{}
 	before := r.acknowledged(func(o Order) bool { return o.Ended.Before(h.From) })

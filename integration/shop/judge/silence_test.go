@@ -94,16 +94,18 @@ func TestAlarmOfAReplicaThatReconnects(t *testing.T) {
 	for _, tt := range []struct {
 		name           string
 		site           string
+		code           policy.AlarmCode
 		arrived, shown int
 		violated       bool
 	}{
-		{"it has caught up a minute ago", "remote", 40, 100, false},
-		{"the alarm has had its time", "remote", 40, 116, true},
-		{"it was never behind", "remote", 11, 100, true},
-		{"it needs longer than a reconnection", "remote", 140, 156, true},
-		{"the alarm is about another replica", "city-b", 40, 100, true},
+		{"it has caught up a minute ago", "remote", policy.AlarmRPOMissed, 40, 100, false},
+		{"the alarm has had its time", "remote", policy.AlarmRPOMissed, 40, 116, true},
+		{"it was never behind", "remote", policy.AlarmRPOMissed, 11, 100, true},
+		{"it needs longer than a reconnection", "remote", policy.AlarmRPOMissed, 140, 156, true},
+		{"the alarm is about another replica", "city-b", policy.AlarmRPOMissed, 40, 100, true},
+		{"the alarm has another code", "remote", policy.AlarmLagUnknown, 40, 100, true},
 	} {
-		alarm := summary.Summary{Problems: []summary.Problem{{Code: policy.AlarmRPOMissed, Cause: "database/shopdb/" + tt.site}}}
+		alarm := summary.Summary{Problems: []summary.Problem{{Code: tt.code, Cause: "database/shopdb/" + tt.site}}}
 		r := Record{
 			Orders: []Order{{ID: 1, Began: at(10), Ended: at(11), Row: "city-a"}},
 			Rows:   map[string]*History{"remote": {FirstSeen: map[int]time.Time{1: at(tt.arrived)}}},
