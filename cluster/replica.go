@@ -361,7 +361,7 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 	case typeReasons:
 		r.out.Reasons = append(r.out.Reasons, RawValue{m.From, m.value})
 	case typeReport:
-		r.out.Reports = append(r.out.Reports, RawValue{m.From, m.value})
+		r.receiveReport(m, p)
 	case typeExchange:
 		r.receiveTurn(m, p, now)
 	case typeAck:

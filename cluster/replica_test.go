@@ -93,6 +93,32 @@ func TestVotesCountOnceEntriesWereExchanged(t *testing.T) {
 	}
 }
 
+// TestOvertakenReportIsDropped has reports that arrive in another order: each has a TCP connection of its own.
+func TestOvertakenReportIsDropped(t *testing.T) {
+	g := newRig(t, 2, 1)
+	report := func(text string) flight {
+		out, err := g.nodes["n1"].r.SendReport([]byte(text), g.now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return flight{to: "n2", data: out.Send[0].Data}
+	}
+	first, second, third := report("first"), report("second"), report("third")
+	g.now = g.now.Add(time.Minute)
+	g.start("n1", nil)
+	restarted := report("restarted")
+	for _, f := range []flight{first, third, second, restarted} {
+		g.arrive(f)
+	}
+	var found []string
+	for _, r := range g.nodes["n2"].out.Reports {
+		found = append(found, string(r.Value))
+	}
+	if want := []string{"first", "third", "restarted"}; !slices.Equal(found, want) {
+		t.Errorf("found the reports %q, expected %q", found, want)
+	}
+}
+
 func TestLostNewsAreFoundByTheExchange(t *testing.T) {
 	g := newRig(t, 5, 3)
 	g.upAll()

@@ -177,6 +177,7 @@ func (g *rig) handle(n *node, out Out) {
 	o.Votes = append(o.Votes, out.Votes...)
 	o.Met = append(o.Met, out.Met...)
 	o.Reasons = append(o.Reasons, out.Reasons...)
+	o.Reports = append(o.Reports, out.Reports...)
 	o.ListAsks = append(o.ListAsks, out.ListAsks...)
 	o.Lists = append(o.Lists, out.Lists...)
 	o.Acks = append(o.Acks, out.Acks...)

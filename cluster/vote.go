@@ -136,13 +136,22 @@ func (r *Replica) SetReasons(value []byte, now time.Time) (Out, error) {
 	return r.done(), nil
 }
 
-// SendReport sends the state of this node to all others. It feeds their status and alarms, never a decision.
+// SendReport sends the state of this node to all others. It feeds their status and alarms, and their view of databases and copies.
 func (r *Replica) SendReport(value []byte, now time.Time) (Out, error) {
 	if len(value) > maxReport {
 		return Out{}, fmt.Errorf("report of %d octets, at most %d expected", len(value), maxReport)
 	}
 	r.send("", r.signedPacket(typeReport, "", putBytes(nil, value)))
 	return r.done(), nil
+}
+
+// receiveReport passes on a report, unless a later one has overtaken it. It would count as the present state.
+func (r *Replica) receiveReport(m *Message, p *peer) {
+	if m.incarnation == p.report.incarnation && m.counter < p.report.counter {
+		return
+	}
+	p.report = newest{m.incarnation, m.counter}
+	r.out.Reports = append(r.out.Reports, RawValue{m.From, m.value})
 }
 
 // AskList requests the targets that a digest stands for. The answer arrives in Out.Lists.
