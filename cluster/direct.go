@@ -38,6 +38,12 @@ type Direct struct {
 // Direct returns the direct messages of this node. It follows the configuration of the replica.
 func (r *Replica) Direct() *Direct { return r.direct }
 
+// AdoptDirect takes over the direct messages of a replica that this one replaces, because their users keep them.
+func (r *Replica) AdoptDirect(former *Replica) {
+	r.direct = former.direct
+	r.updateDirect()
+}
+
 func newDirect(self policy.NodeID) *Direct {
 	return &Direct{self: self, counters: map[policy.NodeID]uint64{}, windows: map[string]*window{}}
 }

@@ -181,3 +181,24 @@ func TestStartWaits(t *testing.T) {
 		})
 	}
 }
+
+// The network of a node keeps the direct messages that it has got at its start.
+func TestDirectMessagesFollowAReloadAfterARefill(t *testing.T) {
+	engines, _ := pair(t)
+	e, direct := engines["a"], engines["a"].Replica.Direct()
+	cfg := configs("a", "b")["a"].Replica
+	if _, err := e.Refill(cfg, nil, start); err != nil {
+		t.Fatal(err)
+	}
+	cfg = configs("a", "b")["a"].Replica
+	for id, m := range cfg.Members {
+		m.Roles.Plan = true
+		cfg.Members[id] = m
+	}
+	if _, err := e.Reconfigure(cfg, start); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := direct.Packet("b", 1, []byte("sighting")); err != nil {
+		t.Errorf("found the error %q, expected a packet to the new voter", err)
+	}
+}
