@@ -17,7 +17,8 @@ type peer struct {
 	vote        *heldVote
 	nextVoteAsk time.Time // earliest time of the next request for its complete vote
 	staleSent   time.Time // time of the last typeStale packet to it
-	report      newest    // of its reports
+	report      newest
+	reasons     newest
 
 	differs time.Time // time since which the digest in its votes differs from this node's
 

@@ -359,9 +359,13 @@ func (r *Replica) dispatch(m *Message, p *peer, now time.Time) {
 	case typeVoteAsk:
 		r.sendVoteTo(m.From, now)
 	case typeReasons:
-		r.out.Reasons = append(r.out.Reasons, RawValue{m.From, m.value})
+		if p.reasons.advance(m) {
+			r.out.Reasons = append(r.out.Reasons, RawValue{m.From, m.value})
+		}
 	case typeReport:
-		r.receiveReport(m, p)
+		if p.report.advance(m) {
+			r.out.Reports = append(r.out.Reports, RawValue{m.From, m.value})
+		}
 	case typeExchange:
 		r.receiveTurn(m, p, now)
 	case typeAck:

@@ -93,29 +93,33 @@ func TestVotesCountOnceEntriesWereExchanged(t *testing.T) {
 	}
 }
 
-// TestOvertakenReportIsDropped has reports that arrive in another order: each has a TCP connection of its own.
-func TestOvertakenReportIsDropped(t *testing.T) {
-	g := newRig(t, 2, 1)
-	report := func(text string) flight {
-		out, err := g.nodes["n1"].r.SendReport([]byte(text), g.now)
-		if err != nil {
-			t.Fatal(err)
+// TestOvertakenStateIsDropped has packets that arrive in another order: each large one has a TCP connection of its own.
+func TestOvertakenStateIsDropped(t *testing.T) {
+	for name, send := range map[string]func(*Replica, []byte, time.Time) (Out, error){
+		"reports": (*Replica).SendReport,
+		"reasons": (*Replica).SetReasons,
+	} {
+		g := newRig(t, 2, 1)
+		packet := func(text string) flight {
+			out, err := send(g.nodes["n1"].r, []byte(text), g.now)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return flight{to: "n2", data: out.Send[0].Data}
 		}
-		return flight{to: "n2", data: out.Send[0].Data}
-	}
-	first, second, third := report("first"), report("second"), report("third")
-	g.now = g.now.Add(time.Minute)
-	g.start("n1", nil)
-	restarted := report("restarted")
-	for _, f := range []flight{first, third, second, restarted} {
-		g.arrive(f)
-	}
-	var found []string
-	for _, r := range g.nodes["n2"].out.Reports {
-		found = append(found, string(r.Value))
-	}
-	if want := []string{"first", "third", "restarted"}; !slices.Equal(found, want) {
-		t.Errorf("found the reports %q, expected %q", found, want)
+		first, second, third := packet("first"), packet("second"), packet("third")
+		g.now = g.now.Add(time.Minute)
+		g.start("n1", nil)
+		for _, f := range []flight{first, third, second, packet("restarted")} {
+			g.arrive(f)
+		}
+		var found []string
+		for _, v := range slices.Concat(g.nodes["n2"].out.Reports, g.nodes["n2"].out.Reasons) {
+			found = append(found, string(v.Value))
+		}
+		if want := []string{"first", "third", "restarted"}; !slices.Equal(found, want) {
+			t.Errorf("found the %s %q, expected %q", name, found, want)
+		}
 	}
 }
 

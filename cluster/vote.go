@@ -136,22 +136,13 @@ func (r *Replica) SetReasons(value []byte, now time.Time) (Out, error) {
 	return r.done(), nil
 }
 
-// SendReport sends the state of this node to all others. It feeds their status and alarms, and their view of databases and copies.
+// SendReport sends the state of this node to all others. It feeds their status, alarms and plans.
 func (r *Replica) SendReport(value []byte, now time.Time) (Out, error) {
 	if len(value) > maxReport {
 		return Out{}, fmt.Errorf("report of %d octets, at most %d expected", len(value), maxReport)
 	}
 	r.send("", r.signedPacket(typeReport, "", putBytes(nil, value)))
 	return r.done(), nil
-}
-
-// receiveReport passes on a report, unless a later one has overtaken it. It would count as the present state.
-func (r *Replica) receiveReport(m *Message, p *peer) {
-	if m.incarnation == p.report.incarnation && m.counter < p.report.counter {
-		return
-	}
-	p.report = newest{m.incarnation, m.counter}
-	r.out.Reports = append(r.out.Reports, RawValue{m.From, m.value})
 }
 
 // AskList requests the targets that a digest stands for. The answer arrives in Out.Lists.
@@ -171,6 +162,15 @@ func (r *Replica) SendList(node policy.NodeID, value []byte, now time.Time) (Out
 
 // newest identifies the newest packet that a peer has received from a node.
 type newest struct{ incarnation, counter uint64 }
+
+// advance notes a packet that replaces all earlier ones of its type. It reports false if a later one has overtaken it.
+func (n *newest) advance(m *Message) bool {
+	if m.incarnation == n.incarnation && m.counter < n.counter {
+		return false
+	}
+	*n = newest{m.incarnation, m.counter}
+	return true
+}
 
 // sendStale sends a node the newest counters that peers have seen from it. They reject packets of
 // an earlier incarnation and those with much older counters. The node's clock or folder may have

@@ -22,7 +22,7 @@ const (
 	reportRefresh  = 5 * time.Second // between two reports without a change, in case a report was lost
 )
 
-// report is the state of a node for status and alarms on other nodes. Plans and the roles of databases also use its lags.
+// report is the state of a node for status and alarms on other nodes. Plans and the roles of databases also act on it.
 type report struct {
 	Format    int                        `json:"format"` // 1
 	Version   string                     `json:"version"`
